@@ -47,7 +47,7 @@ nitpick_ignore_regex = [
         r"py:class",
         r"(AbstractAsyncContextManager|Any|Self|ApiClient|CollectorRegistry|TracebackType|Path|datetime|timedelta|optional)",
     ),
-    (r"py:class", r"(.*\.)?(T|T_co|K|M|Json|Key|State|Reason|Verdict|Body|_K|_Default)"),
+    (r"py:class", r"(.*\.)?(T|T_co|K|M|Json|Key|State|Reason|Verdict|Body|Default)"),
     (r"py:obj", r".*\.T_co"),
     (r"py:exc", r"[A-Z]\w*"),
 ]

@@ -1,4 +1,4 @@
-"""The event loops that programs bring, as far as this Python has them."""
+"""The event loops that programs bring."""
 
 from __future__ import annotations
 
@@ -95,5 +95,4 @@ def _uvloop() -> asyncio.AbstractEventLoop:
 HOSTS: dict[str, LoopFactory] = {"asyncio": asyncio.new_event_loop}
 if sys.platform != "win32":
     HOSTS["uvloop"] = _uvloop
-if sys.version_info >= (3, 12):
-    HOSTS["eager"] = eager(asyncio.new_event_loop)
+HOSTS["eager"] = eager(asyncio.new_event_loop)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self
 
 from attrs import define, field
 
@@ -13,12 +13,12 @@ from eviction._decide.pods import FINISHED, PodRef
 MIN_GAP: Final = 1.0
 """The minimum number of seconds between a rejected eviction and the early retry that a change of its PDB triggers."""
 
-Verdict: TypeAlias = Literal["allowed", "blocked", "unknown"]
+type Verdict = Literal["allowed", "blocked", "unknown"]
 
-BudgetKey: TypeAlias = tuple[str, str]
+type BudgetKey = tuple[str, str]
 """The namespace and name of a PDB. An empty name stands for any PDB in that namespace, including an unknown one."""
 
-Label: TypeAlias = tuple[str, str | None]
+type Label = tuple[str, str | None]
 """A label's key and value. The value None stands for any value."""
 
 
@@ -138,7 +138,7 @@ def _integer(value: Any) -> int | None:
 
 V1: Final = "policy/v1"
 
-Matches: TypeAlias = Callable[[Mapping[str, str]], bool]
+type Matches = Callable[[Mapping[str, str]], bool]
 
 
 def _matches(selector: Any, api_version: str | None) -> Matches | None:

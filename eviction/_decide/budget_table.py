@@ -9,18 +9,15 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Collection, Iterable, Sequence
-from typing import Generic, TypeVar
 
 from eviction._decide.budget import Budget, BudgetKey, Label
 from eviction._decide.pods import PodRef
-
-T = TypeVar("T")
 
 _ANY_POD: Label = ("", None)
 """The index entry for a selector that requires no particular label, such as one that is empty or has only `NotIn`."""
 
 
-class BudgetTable(Generic[T]):
+class BudgetTable[T]:
     """Holds one value of the caller's for each PDB."""
 
     def __init__(self) -> None:

@@ -20,7 +20,7 @@ import math
 import threading
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Sequence
-from typing import Final, Generic, Literal, TypeAlias, TypeVar
+from typing import Final, Literal
 
 from attrs import define, field, frozen
 
@@ -38,7 +38,7 @@ _REPLACEMENT_SECONDS: Final = 30.0
 _EARLY_SECONDS: Final = 0.01
 """A tolerance for timers that fire early, so that a caller who has waited for the requested delay finds it over."""
 
-Presence: TypeAlias = Literal["may be running", "finished", "gone"]
+type Presence = Literal["may be running", "finished", "gone"]
 
 
 @define(eq=False)
@@ -141,19 +141,16 @@ class Triage:
         return [*(pod for pod in self.to_evict if pod not in self.leaving), *self.running(), *self.delayed]
 
 
-_R = TypeVar("_R", Departure, WorkloadEvictions)
-
-
-class _Records(Generic[_R]):
+class _Records[R: (Departure, WorkloadEvictions)]:
     """A table that drops the records that have not been used for `PATIENCE_SECONDS`."""
 
     def __init__(self) -> None:
-        self._records: OrderedDict[Hashable, _R] = OrderedDict()  # The least recently used record comes first.
+        self._records: OrderedDict[Hashable, R] = OrderedDict()  # The least recently used record comes first.
 
-    def __iter__(self) -> Iterator[_R]:
+    def __iter__(self) -> Iterator[R]:
         return iter(self._records.values())
 
-    def find(self, key: Hashable, now: float) -> _R | None:
+    def find(self, key: Hashable, now: float) -> R | None:
         record = self._records.get(key)
         return None if record is None else self.put(key, record, now)
 
@@ -161,7 +158,7 @@ class _Records(Generic[_R]):
         if key in self._records and _is_unused(self._records[key], now):
             del self._records[key]
 
-    def put(self, key: Hashable, record: _R, now: float) -> _R:
+    def put(self, key: Hashable, record: R, now: float) -> R:
         record.used_at = now
         self._records[key] = record
         self._records.move_to_end(key)

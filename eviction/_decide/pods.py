@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Final, Protocol, Self, TypeAlias
+from typing import Any, Final, Protocol, Self
 
 from attrs import evolve, field, frozen
 
@@ -40,7 +40,7 @@ class _Model(Protocol):
     def metadata(self) -> Any: ...
 
 
-PodLike: TypeAlias = Mapping[str, Any] | _Identified | _Model
+type PodLike = Mapping[str, Any] | _Identified | _Model
 """A pod in any supported form: an informer's object, a client's `V1Pod`, a dict or a `PodRef`."""
 
 

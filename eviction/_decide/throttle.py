@@ -37,7 +37,7 @@ from collections.abc import AsyncIterable, Awaitable, Callable, Collection, Hash
 from datetime import timedelta
 from numbers import Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, Literal, Self, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Final, Literal, Self, cast
 
 from attrs import define, evolve, field, frozen
 from msgspec import Struct
@@ -71,7 +71,6 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("eviction.drain")
 
-_K = TypeVar("_K", bound=Hashable)
 
 RESERVATION: Final = 120.0
 """The number of seconds after which a permit whose result was never reported no longer counts as in flight."""
@@ -96,7 +95,7 @@ _WAS_FORBIDDEN: Final = 1  # This attempt had a 403, which `_Entry.refusal` need
 _FOLLOWS_FORBIDDEN: Final = 2  # An earlier attempt had a 403, and every attempt since then has met an overload.
 _FOLLOWS_TEMPORARY: Final = 4  # Otherwise, the previous attempt had a rejection that needs no person.
 
-Reason: TypeAlias = Literal["interval", "in flight", "retry-after", "overload"]
+type Reason = Literal["interval", "in flight", "retry-after", "overload"]
 
 
 @frozen
@@ -361,8 +360,8 @@ class EvictionThrottle:
         with self._lock:
             return self._now()
 
-    def attempt(
-        self, key: _K, evict: Callable[[_K], Iterable[Refusal]], /, *, budgets: Budgets | None = None
+    def attempt[K: Hashable](
+        self, key: K, evict: Callable[[K], Iterable[Refusal]], /, *, budgets: Budgets | None = None
     ) -> Requeue:
         """Call `evict(key)` unless the key has to wait, record its refusals, and return when to try again.
 

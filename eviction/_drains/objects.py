@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from datetime import datetime
-from typing import Final, NamedTuple, TypeAlias, TypedDict, TypeVar
+from typing import Final, NamedTuple, TypedDict
 
 import msgspec
 from attrs import frozen
@@ -18,8 +18,6 @@ from informer._core.changes import Added, Change, Removed, Updated
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 
-T = TypeVar("T")
-
 NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
 BUDGET_VERSIONS: Final = [
@@ -27,7 +25,7 @@ BUDGET_VERSIONS: Final = [
 ]
 """PodDisruptionBudgets, in order of preference. Kubernetes serves policy/v1 from 1.21 on."""
 
-ClaimKey: TypeAlias = tuple[str, str]
+type ClaimKey = tuple[str, str]
 """The namespace and name of a PersistentVolumeClaim."""
 
 _CRITICAL_PRIORITY_CLASSES: Final = ("system-cluster-critical", "system-node-critical")
@@ -297,7 +295,7 @@ class PodList:
     resource_version: str
 
 
-def last_state(change: Change[T]) -> T | None:
+def last_state[T](change: Change[T]) -> T | None:
     """Return the last valid state of the object that an informer's change is about, or None if it never had one."""
     if isinstance(change, Added | Removed):
         return change.object

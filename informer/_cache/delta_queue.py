@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from informer._cache.state import Delta, ListDeltas, State
 from informer._core._aio import TimeSlice
@@ -14,10 +14,8 @@ from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import InformerError
 from informer._listerwatcher.protocol import Item
 
-T = TypeVar("T")
 
-
-class DeltaQueue(Generic[T]):
+class DeltaQueue[T]:
     """The pending changes of one handler, in order.
 
     The changes are merged by key once there are more than `max_backlog`. A single list may exceed that limit,
@@ -209,7 +207,7 @@ class DeltaQueue(Generic[T]):
         self._compact_at = max(self._max_backlog, 2 * len(self))
 
 
-def _merge(pending: list[Delta[T]] | None, later: Delta[T]) -> list[Delta[T]]:
+def _merge[T](pending: list[Delta[T]] | None, later: Delta[T]) -> list[Delta[T]]:
     """Merge the change `later` into the pending changes of its key, and return the result.
 
     `pending` is None for the key's first change. Otherwise it is empty, one change, or a delete followed by one
@@ -241,7 +239,7 @@ def _merge(pending: list[Delta[T]] | None, later: Delta[T]) -> list[Delta[T]]:
     return [*pending[:-1], Delta(key, change, last.was_withheld)]
 
 
-def _handler_knows(first: Delta[T]) -> bool:
+def _handler_knows[T](first: Delta[T]) -> bool:
     """Return whether the handler saw a valid state of the object before the pending change `first`."""
     match first.change:
         case Updated():
@@ -252,7 +250,7 @@ def _handler_knows(first: Delta[T]) -> bool:
             return first.was_withheld
 
 
-class ChangeIterator(Generic[T]):
+class ChangeIterator[T]:
     """An async iterator over the changes in a queue, which ends when the queue is closed.
 
     This is a class because an async generator ends permanently if a timeout cancels one of its steps. The next step

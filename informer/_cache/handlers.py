@@ -23,7 +23,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar, copy_context
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from attrs import define, field, frozen
 
@@ -41,7 +41,6 @@ from informer._listerwatcher.protocol import Withheld
 
 _log = logging.getLogger("informer.handlers")
 
-T = TypeVar("T")
 
 SLOW_CALL_SECONDS = 60.0
 """How long one call of a handler may take before a warning is logged."""
@@ -95,7 +94,7 @@ class Registration(Protocol):
 
 
 @frozen
-class Callbacks(Generic[T]):
+class Callbacks[T]:
     """The callbacks of one handler. Each may be a plain function or a coroutine function.
 
     Raises:
@@ -145,7 +144,7 @@ _current_call: ContextVar[_Call | None] = ContextVar("informer_call", default=No
 
 
 @define(eq=False)
-class Handler(Generic[T]):
+class Handler[T]:
     """One registered handler, with its queue, its task and optionally its thread. Users see it as a `Registration`.
 
     If a call raises, the error is logged with the change and the key, and the handler continues with the next
@@ -419,7 +418,7 @@ def _call_plainly(function: Callable[..., object], arguments: tuple[Any, ...]) -
         raise RuntimeError("a handler raised StopIteration") from error
 
 
-class HandlerRegistry(Generic[T]):
+class HandlerRegistry[T]:
     """The handlers of one informer, and the queues of its `changes()` iterators.
 
     Attributes:

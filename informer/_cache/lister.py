@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Callable, Collection, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from informer._cache.group import CacheGroup
 from informer._cache.misses import Misses, is_possible_key
@@ -27,13 +27,10 @@ from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector, optional_selector
 from informer._listerwatcher.protocol import Item
 
-T = TypeVar("T")
-_Default = TypeVar("_Default")
-
 NO_DEFAULT: Any = object()
 
 
-class Lister(Generic[T]):
+class Lister[T]:
     """Reads objects from the cache of one informer. Reads send no request and are safe from any thread.
 
     A lister works like a dict from `namespace/name` to the object, with three differences: `get` raises if it has no
@@ -176,7 +173,7 @@ class Lister(Generic[T]):
     @overload
     def get(self, name: str, *, namespace: str = "") -> T: ...
     @overload
-    def get(self, name: str, default: _Default, *, namespace: str = "") -> T | _Default: ...
+    def get[Default](self, name: str, default: Default, *, namespace: str = "") -> T | Default: ...
     def get(self, name: str, default: Any = NO_DEFAULT, *, namespace: str = "") -> Any:
         """Return one object from the cache.
 
@@ -475,7 +472,7 @@ def _require_key(key: object) -> str:
     return key
 
 
-class Index(Generic[T]):
+class Index[T]:
     """One index of an informer, as `SharedInformer.add_index` returns it. `index["value"]` returns the matching
     objects.
     """
@@ -504,11 +501,11 @@ class Index(Generic[T]):
     __iter__ = None  # otherwise Python would try to iterate with `index[0]`, `index[1]`, ...
 
 
-def _moves(states: Sequence[State[T]]) -> int:
+def _moves[T](states: Sequence[State[T]]) -> int:
     return sum(state.moves for state in states)
 
 
-def _index(name: str, state: State[T]) -> IndexData[T]:
+def _index[T](name: str, state: State[T]) -> IndexData[T]:
     index = state.indexes.get(name)
     if index is None:
         raise KeyError(f"no index {name!r}; there are {sorted(state.indexes)}")
@@ -517,7 +514,7 @@ def _index(name: str, state: State[T]) -> IndexData[T]:
     return index
 
 
-def _union(parts: Sequence[dict[str, T]]) -> dict[str, T]:
+def _union[T](parts: Sequence[dict[str, T]]) -> dict[str, T]:
     """Merge dicts into a new dict.
 
     Each one is copied in a single atomic step, so other threads may be writing to it.
@@ -528,7 +525,7 @@ def _union(parts: Sequence[dict[str, T]]) -> dict[str, T]:
     return union
 
 
-def _withheld(states: Sequence[State[T]], namespace: str | None, label_selector: str) -> Sequence[QuarantinedObject]:
+def _withheld[T](states: Sequence[State[T]], namespace: str | None, label_selector: str) -> Sequence[QuarantinedObject]:
     buckets = [state.quarantined_in.get(f"{namespace}", {}) if namespace else state.quarantined for state in states]
     entries = [quarantined.withheld.entry for bucket in buckets for quarantined in [*bucket.values()]]
     if label_selector:
@@ -537,14 +534,14 @@ def _withheld(states: Sequence[State[T]], namespace: str | None, label_selector:
     return entries
 
 
-def _require_complete(states: Sequence[State[T]], namespace: str | None = None, label_selector: str = "") -> None:
+def _require_complete[T](states: Sequence[State[T]], namespace: str | None = None, label_selector: str = "") -> None:
     if withheld := [entry.key for entry in _withheld(states, namespace, label_selector)]:
         raise IncompleteError(f"{len(withheld)} objects in scope cannot be read: {_first_keys(withheld)}", withheld)
     if unidentifiable := sum(state.unidentifiable for state in states):
         raise IncompleteError(f"{unidentifiable} objects have no usable, unique key and may be in scope")
 
 
-def _require_complete_index(name: str, states: Sequence[State[T]]) -> None:
+def _require_complete_index[T](name: str, states: Sequence[State[T]]) -> None:
     """Raise `IncompleteError` if any object is missing from an index, including one that the index
     function failed for.
     """

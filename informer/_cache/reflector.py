@@ -19,7 +19,7 @@ import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager
-from typing import Generic, Literal, Protocol, TypeVar
+from typing import Literal, Protocol
 
 from attrs import evolve, frozen
 
@@ -54,20 +54,18 @@ from informer._listerwatcher.protocol import (
 
 _log = logging.getLogger("informer.reflector")
 
-T = TypeVar("T")
-T_contra = TypeVar("T_contra", contravariant=True)
 
 BUGS = (AttributeError, NameError, TypeError)
 """Exception types that indicate a programming error. They stop the informer, because retrying would hide them forever.
 """
 
 
-class PendingList(Protocol[T_contra]):
+class PendingList[T](Protocol):
     """A list whose objects are still arriving. `state.StorePendingList` implements it."""
 
     unidentifiable: int
 
-    def add(self, event: Item[T_contra] | Withheld, /) -> Item[object] | Withheld | None:
+    def add(self, event: Item[T] | Withheld, /) -> Item[object] | Withheld | None:
         """Add one object of the list, and return the earlier object with its key that it replaces, if any."""
         ...
 
@@ -84,14 +82,14 @@ class PendingList(Protocol[T_contra]):
         ...
 
 
-class ReflectorStore(Protocol[T_contra]):
+class ReflectorStore[T](Protocol):
     """The store that a reflector writes to. `store.Cache` implements it."""
 
-    def collect(self) -> PendingList[T_contra]:
+    def collect(self) -> PendingList[T]:
         """Start collecting a new list."""
         ...
 
-    def apply(self, event: Item[T_contra] | Withheld | Deleted[T_contra], /) -> None:
+    def apply(self, event: Item[T] | Withheld | Deleted[T], /) -> None:
         """Apply one change."""
         ...
 
@@ -116,7 +114,7 @@ def store_errors() -> Iterator[None]:
         raise StoreError from error
 
 
-class Reflector(Generic[T]):
+class Reflector[T]:
     """Keeps a store in sync with a source, like client-go's Reflector.
 
     Args:

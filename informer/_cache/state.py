@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import chain
-from typing import Any, Generic, TypeAlias, TypeVar, cast
+from typing import Any, cast
 
 from attrs import define, field, frozen
 from msgspec import Struct
@@ -24,10 +24,8 @@ from informer._listerwatcher.protocol import Deleted, Item, Withheld, same_diges
 
 _log = logging.getLogger("informer.store")
 
-T = TypeVar("T")
 
-
-class Delta(Struct, Generic[T], gc=False, eq=False):
+class Delta[T](Struct, gc=False, eq=False):
     """One change of one object, queued for a handler.
 
     The cyclic garbage collector does not track deltas, because a relist creates very many.
@@ -46,11 +44,11 @@ class Delta(Struct, Generic[T], gc=False, eq=False):
 
 
 # The deltas of a complete list, grouped by type of change, in the order in which handlers receive them.
-ListDeltas: TypeAlias = Mapping[type, Sequence[Delta[T]]]
+type ListDeltas[T] = Mapping[type, Sequence[Delta[T]]]
 
 
 @define(eq=False)
-class QuarantinedItem(Generic[T]):
+class QuarantinedItem[T]:
     """A quarantined object, and its last valid state if the store ever had one."""
 
     withheld: Withheld
@@ -58,7 +56,7 @@ class QuarantinedItem(Generic[T]):
 
 
 @define(eq=False)
-class State(Generic[T]):
+class State[T]:
     """Everything that readers can see. A relist replaces the whole state.
 
     Attributes:
@@ -205,7 +203,7 @@ class IndexHolders:
 
 
 @define(eq=False)
-class IndexData(Generic[T]):
+class IndexData[T]:
     """One index: the store's objects, grouped by the values that the user's index function returns for them.
 
     Attributes:
@@ -306,7 +304,7 @@ def _strings(index: str, found: Any) -> tuple[str, ...]:
     return values
 
 
-class StorePendingList(Generic[T]):
+class StorePendingList[T]:
     """A list whose pages are still arriving. They are collected separately, and published either together or not at
     all.
 
@@ -401,7 +399,7 @@ class StorePendingList(Generic[T]):
         return new, deltas
 
 
-def compute_deltas(
+def compute_deltas[T](
     before: Item[T] | QuarantinedItem[T] | None, event: Item[T] | Withheld | Deleted[T]
 ) -> tuple[Delta[T], ...]:
     """Return the deltas for the handlers, given the store's current entry for a key and the event for that key.
@@ -443,11 +441,11 @@ def compute_deltas(
             return (Delta(key, _arrival(event)),)
 
 
-def _arrival(event: Item[T] | Withheld) -> Change[T]:
+def _arrival[T](event: Item[T] | Withheld) -> Change[T]:
     return Added(event.object, False) if isinstance(event, Item) else Quarantined(None, event.entry)
 
 
-def _delete_of(key: str, before: QuarantinedItem[T]) -> tuple[Delta[T], ...]:
+def _delete_of[T](key: str, before: QuarantinedItem[T]) -> tuple[Delta[T], ...]:
     """Return the delete for a quarantined object, or nothing if the store never had a valid state of the object.
 
     Only handlers that saw a valid state receive the delete.
@@ -457,7 +455,7 @@ def _delete_of(key: str, before: QuarantinedItem[T]) -> tuple[Delta[T], ...]:
     return (Delta(key, Removed(before.last_good.object, True), was_withheld=True),)
 
 
-def last_good(before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> Item[T] | None:
+def last_good[T](before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> Item[T] | None:
     """Return the last valid state of the object that `event` quarantines, or None if the store never had one."""
     match before:
         case Item() if not is_recreated(before.uid, event.uid):
@@ -467,7 +465,7 @@ def last_good(before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> I
     return None
 
 
-def unchanged(old: Item[T], new: Item[T], *, needs_version: bool = True) -> bool:
+def unchanged[T](old: Item[T], new: Item[T], *, needs_version: bool = True) -> bool:
     """Return whether two items have the same version and the same content.
 
     Content can change under the same version, for example through a new default in the CRD or a repaired conversion

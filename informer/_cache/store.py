@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain, count, islice
 from operator import itemgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from informer._cache.group import CacheGroup
 from informer._cache.handlers import HandlerRegistry
@@ -25,7 +25,6 @@ from informer._listerwatcher.protocol import Bookmark, Deleted, Item, Withheld
 
 _log = logging.getLogger("informer.store")
 
-T = TypeVar("T")
 
 # The `type` label of each kind of change in the metrics.
 _KINDS: Mapping[type, str] = {Added: "added", Updated: "updated", Removed: "removed", Quarantined: "quarantined"}
@@ -38,7 +37,7 @@ _DELTAS_RELEASED_AT_ONCE = 2000
 _INDEXED_AT_ONCE = 100
 
 
-class Cache(Generic[T]):
+class Cache[T]:
     """The store that a reflector writes to. It passes each change on to the handlers.
 
     Only the reflector's task writes to it, so all handlers see the changes in the same order.
@@ -343,7 +342,7 @@ class Cache(Generic[T]):
         self.wake()
 
 
-def _release_in_background(deltas: list[Delta[T]]) -> None:
+def _release_in_background[T](deltas: list[Delta[T]]) -> None:
     """Empty a list in batches, because freeing 100,000 deltas at once blocks the event loop for milliseconds."""
     del deltas[-_DELTAS_RELEASED_AT_ONCE:]
     if deltas:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TypeVar
 
 from attrs import frozen
 
@@ -17,15 +16,12 @@ from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item, Withheld
 
-T = TypeVar("T")
-Text = TypeVar("Text", bytes, bytearray)
-
 # Malformed JSON is split by counting brackets in Python, which takes up to a microsecond for every three bytes. Larger
 # inputs than this are therefore handled in a thread.
 _INLINE_BYTES = 32 << 10
 
 
-async def call_aside(function: Callable[[Text], T], text: Text) -> T:
+async def call_aside[Text: (bytes, bytearray), T](function: Callable[[Text], T], text: Text) -> T:
     """Call `function(text)`, in a thread if the input is large enough that parsing it could block the event loop."""
     if len(text) <= _INLINE_BYTES:
         return function(text)

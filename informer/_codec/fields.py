@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import attrgetter
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from attrs import define, field, frozen
@@ -20,8 +20,8 @@ from msgspec import Raw
 from informer._codec.raw_json import DECODE_ERRORS
 
 # A field path. None stands for `[*]`, which is every item of a list or every value of a map.
-Steps: TypeAlias = tuple[str | None, ...]
-ValueValidator: TypeAlias = Callable[[bytes], str | None]
+type Steps = tuple[str | None, ...]
+type ValueValidator = Callable[[bytes], str | None]
 
 _REMEMBERED = 256
 _SHORT = 64

@@ -17,12 +17,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._codec.json_equality import json_equal
 
-Operation: TypeAlias = Mapping[str, Any]
-Steps: TypeAlias = tuple[str, ...]
+type Operation = Mapping[str, Any]
+type Steps = tuple[str, ...]
 """The keys and list indexes in a JSON pointer, unescaped."""
 
 _INDEX = re.compile(r"[+-]?[0-9]{1,18}")

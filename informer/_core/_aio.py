@@ -9,7 +9,7 @@ import math
 import time
 from collections.abc import Callable, Collection, Coroutine
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from weakref import WeakKeyDictionary, WeakSet
 
 from attrs import define, field
@@ -20,7 +20,6 @@ from informer._core.tasks import TaskGroup, create_task
 
 _log = logging.getLogger("informer.handlers")
 
-T = TypeVar("T")
 
 # The goal is to block the event loop for at most 5 ms. A slice is much shorter because its last item still has to
 # finish.
@@ -299,7 +298,7 @@ async def _raise(error: BaseException) -> None:
     raise error
 
 
-async def call_back(callback: Callable[[T], object], value: T, name: str) -> None:
+async def call_back[T](callback: Callable[[T], object], value: T, name: str) -> None:
     """Call a user's function or coroutine function, and log any exception instead of raising it.
 
     A `CancelledError` is also logged if it comes from something that the callback awaited, such as a request on a

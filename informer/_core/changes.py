@@ -7,16 +7,12 @@ values, such as a `KubeObject`.
 
 from __future__ import annotations
 
-from typing import Generic, TypeAlias, TypeVar
-
 from msgspec import Struct
 
 from informer._core.quarantined import QuarantinedObject
 
-T_co = TypeVar("T_co", covariant=True)
 
-
-class Added(Struct, Generic[T_co], frozen=True):
+class Added[T](Struct, frozen=True):
     """An object is new to this handler, or has recovered from quarantine.
 
     Attributes:
@@ -25,11 +21,11 @@ class Added(Struct, Generic[T_co], frozen=True):
             the handler was added.
     """
 
-    object: T_co
+    object: T
     initial: bool
 
 
-class Updated(Struct, Generic[T_co], frozen=True):
+class Updated[T](Struct, frozen=True):
     """An object has changed, or is delivered again by a periodic resync.
 
     Attributes:
@@ -39,12 +35,12 @@ class Updated(Struct, Generic[T_co], frozen=True):
             and `old` is `new`.
     """
 
-    old: T_co
-    new: T_co
+    old: T
+    new: T
     resync: bool
 
 
-class Removed(Struct, Generic[T_co], frozen=True):
+class Removed[T](Struct, frozen=True):
     """An object was deleted, or no longer matches the informer's selectors.
 
     Attributes:
@@ -54,11 +50,11 @@ class Removed(Struct, Generic[T_co], frozen=True):
             handlers easily overlook.
     """
 
-    object: T_co
+    object: T
     final_state_unknown: bool
 
 
-class Quarantined(Struct, Generic[T_co], frozen=True):
+class Quarantined[T](Struct, frozen=True):
     """An object still exists but is invalid, so it stays out of the cache until it is fixed.
 
     Attributes:
@@ -66,8 +62,8 @@ class Quarantined(Struct, Generic[T_co], frozen=True):
         entry: The object's identity, problems and fix commands.
     """
 
-    old: T_co | None
+    old: T | None
     entry: QuarantinedObject
 
 
-Change: TypeAlias = Added[T_co] | Updated[T_co] | Removed[T_co] | Quarantined[T_co]
+type Change[T] = Added[T] | Updated[T] | Removed[T] | Quarantined[T]

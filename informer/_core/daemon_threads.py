@@ -13,10 +13,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any
 
 
 class DaemonThread(Executor):
@@ -69,7 +66,7 @@ class ThreadPerJob(ThreadPoolExecutor):
         super().__init__()
         self._started: list[threading.Thread] = []
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Run a function in a new thread."""
         future: Future[T] = Future()
         job = partial(_settle, future, partial(fn, *args, **kwargs))
@@ -85,7 +82,7 @@ class ThreadPerJob(ThreadPoolExecutor):
             thread.join(max(0, deadline - time.monotonic()))
 
 
-def _settle(future: Future[T], job: Callable[[], T]) -> None:
+def _settle[T](future: Future[T], job: Callable[[], T]) -> None:
     if future.set_running_or_notify_cancel():
         try:
             future.set_result(job())

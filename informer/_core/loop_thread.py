@@ -21,16 +21,12 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Protocol
 
 from informer._core._aio import lengthen_slices
 from informer._core.daemon_threads import ThreadPerJob
 from informer._core.errors import InformerError
 from informer._core.tasks import create_task
-
-P = ParamSpec("P")
-T = TypeVar("T")
-Value = TypeVar("Value")
 
 CLEANUP_SECONDS = 5.0
 """How long a caller waits for a cancelled call to clean up, and for the thread to end."""
@@ -57,12 +53,12 @@ def _close_running() -> None:
 class CallBack(Protocol):
     """Lets a coroutine on the loop call a blocking function in the thread that is waiting in `LoopThread.run`."""
 
-    async def __call__(self, function: Callable[..., T], /, *arguments: Any) -> T:
+    async def __call__[T](self, function: Callable[..., T], /, *arguments: Any) -> T:
         """Call the function in that thread, and return its result or raise its exception."""
         ...
 
 
-class LoopThread(Generic[Value]):
+class LoopThread[Value]:
     """A daemon thread whose event loop stays inside one async context manager. It can be started only once.
 
     Args:
@@ -151,7 +147,7 @@ class LoopThread(Generic[Value]):
             self.close()  # raises the context manager's exception
             raise self._unusable()
 
-    def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a plain function on the loop, and return its result. The errors are those of `run`."""
 
         async def call_it(_: CallBack) -> T:
@@ -159,7 +155,7 @@ class LoopThread(Generic[Value]):
 
         return self.run(call_it)
 
-    def run(self, function: Callable[[CallBack], Awaitable[T]], /, *, timeout: float = math.inf) -> T:
+    def run[T](self, function: Callable[[CallBack], Awaitable[T]], /, *, timeout: float = math.inf) -> T:
         """Await `function(call_back)` on the loop, with the caller's context variables, and return its result.
 
         If the caller is interrupted, for example by Ctrl-C, the task is cancelled. The exception is raised once the
@@ -287,7 +283,7 @@ class LoopThread(Generic[Value]):
             self._entering = None
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     """One call of `LoopThread.run`: a task on the loop, and the mailbox through which it reaches the calling thread."""
 
     def __init__(self, function: Callable[[CallBack], Awaitable[T]], post: Callable[..., None]) -> None:
@@ -321,7 +317,7 @@ class _Call(Generic[T]):
         # Retrieve the exception, or asyncio would log that nobody did.
         self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
 
-    async def _call_back(self, function: Callable[..., Value], /, *arguments: Any) -> Value:
+    async def _call_back[Value](self, function: Callable[..., Value], /, *arguments: Any) -> Value:
         # The future holds the exception as a value, because `set_exception` rejects StopIteration.
         outcome: asyncio.Future[tuple[Any, Exception | None]] = asyncio.get_running_loop().create_future()
 
@@ -403,7 +399,7 @@ def _require_real_thread() -> None:
     )
 
 
-def _receive(mailbox: queue.SimpleQueue[T]) -> T | None:
+def _receive[T](mailbox: queue.SimpleQueue[T]) -> T | None:
     try:
         return mailbox.get(timeout=_POLL_SECONDS)
     except queue.Empty:

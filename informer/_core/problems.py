@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable
-from typing import Literal, TypeAlias, get_args
+from typing import Final, Literal, get_args
 
 from attrs import evolve, field, frozen
 
@@ -14,8 +14,9 @@ from informer._core.credential_patterns import mask_credentials, mask_url_tokens
 from informer._core.masking import HiddenStrings
 from informer._core.quoting import MASK, may_quote_key, quote_json
 
-Path: TypeAlias = tuple[str | int, ...]
-JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
+type Path = tuple[str | int, ...]
+type JsonType = Literal["string", "integer", "number", "boolean", "array", "object"]
+JSON_TYPES: Final[tuple[JsonType, ...]] = get_args(JsonType.__value__)
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
 HIDDEN_KEY = "a patch would quote its key, which may be secret; use kubectl edit"
@@ -72,8 +73,8 @@ def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
     """
     require_iterable("expected_types", names)
     types = tuple(dict.fromkeys(names))
-    if not all(name in get_args(JsonType) for name in types):
-        raise ValueError(f"expected_types is a tuple of some of {get_args(JsonType)}, not {excerpt(repr(names))}")
+    if not all(name in JSON_TYPES for name in types):
+        raise ValueError(f"expected_types is a tuple of some of {JSON_TYPES}, not {excerpt(repr(names))}")
     return types
 
 

@@ -10,12 +10,12 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from informer._core.arguments import describe_argument
 
-LabelMatcher: TypeAlias = Callable[[Mapping[str, str]], bool]
-FieldMatcher: TypeAlias = Callable[[Mapping[str, Any]], bool]
+type LabelMatcher = Callable[[Mapping[str, str]], bool]
+type FieldMatcher = Callable[[Mapping[str, Any]], bool]
 
 _TOKEN: Final = re.compile(r"\s*(?:(==|!=|[=!(),<>])|([^\s=!(),<>]+))")
 _NAME: Final = re.compile(r"(?:[A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")

@@ -11,14 +11,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from informer._core.errors import error_for_log
 
-T = TypeVar("T")
 
-
-def create_task(coroutine: Coroutine[Any, Any, T], *, name: str | None = None) -> asyncio.Task[T]:
+def create_task[T](coroutine: Coroutine[Any, Any, T], *, name: str | None = None) -> asyncio.Task[T]:
     """Create a task like `asyncio.create_task`, but never start the coroutine before this function returns."""
     return _start_later(partial(asyncio.create_task, name=name), coroutine)
 
@@ -26,12 +24,12 @@ def create_task(coroutine: Coroutine[Any, Any, T], *, name: str | None = None) -
 class TaskGroup(asyncio.TaskGroup):
     """An `asyncio.TaskGroup` whose tasks never start eagerly."""
 
-    def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override, unused-ignore]
+    def create_task[T](self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override, unused-ignore]
         """Create a task in this group."""
         return _start_later(partial(super().create_task, **options), coro)
 
 
-class QuietTask(asyncio.Future[T]):
+class QuietTask[T](asyncio.Future[T]):
     """A future that runs a coroutine in a task, and receives its exception before that leaves the task.
 
     Sentry reports any exception that leaves a task as unhandled, with each frame's local variables, even if the code
@@ -104,7 +102,7 @@ class QuietTask(asyncio.Future[T]):
             self.set_result(task.result())
 
 
-def _start_later(
+def _start_later[T](
     create: Callable[[Coroutine[Any, Any, T]], asyncio.Task[T]], coroutine: Coroutine[Any, Any, T]
 ) -> asyncio.Task[T]:
     if asyncio.get_running_loop().get_task_factory() is None:

@@ -13,7 +13,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, Generic, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from attrs import define, evolve, field
 
@@ -50,8 +50,6 @@ from informer._models.reader import Reader
 from informer.checks._field_checks import Check, as_checks, require_metadata_checks
 from informer.checks._known_bad_keys import KnownBadKeys
 
-T_co = TypeVar("T_co", covariant=True)
-
 _logger = logging.getLogger("informer.degraded.lister_watcher")
 
 # The number of recent continue tokens for which the progress of their list is remembered.
@@ -82,7 +80,7 @@ class _ListSoFar:
             self.good = True
 
 
-class DegradedListerWatcher(Generic[T_co]):
+class DegradedListerWatcher[T]:
     """A source that wraps another source and quarantines invalid objects, so that they cannot block the valid ones.
 
     Each object in a list or a watch is validated separately, first by all `checks` and then by `model` or `decode`.
@@ -127,7 +125,7 @@ class DegradedListerWatcher(Generic[T_co]):
         source: ListerWatcher[KubeObject],
         /,
         *,
-        model: type[T_co],
+        model: type[T],
         checks: Iterable[Check] = (),
         quarantine: Quarantine | None = None,
     ) -> None: ...
@@ -137,7 +135,7 @@ class DegradedListerWatcher(Generic[T_co]):
         source: ListerWatcher[KubeObject],
         /,
         *,
-        decode: Callable[[KubeObject], T_co],
+        decode: Callable[[KubeObject], T],
         checks: Iterable[Check] = (),
         quarantine: Quarantine | None = None,
     ) -> None: ...
@@ -209,7 +207,7 @@ class DegradedListerWatcher(Generic[T_co]):
         """The objects that this wrapper has quarantined."""
         return self._quarantine
 
-    async def list(self, options: ListOptions, /, *, on_item: OnItem[T_co] | None = None) -> Page[T_co]:
+    async def list(self, options: ListOptions, /, *, on_item: OnItem[T] | None = None) -> Page[T]:
         """Fetch and validate one page, yielding to the event loop every few milliseconds.
 
         After the last page of a list, quarantine entries whose objects were not in the list are cleared as deleted.
@@ -231,7 +229,7 @@ class DegradedListerWatcher(Generic[T_co]):
         else:
             self._ledger.log_pending()  # log the findings of an earlier list that was abandoned
             so_far = _ListSoFar(self._ledger.mark())
-        items: Items[T_co] = []
+        items: Items[T] = []
         hand_on = items.append if on_item is None else on_item
 
         def validate(item: Item[KubeObject] | Withheld) -> None:
@@ -257,12 +255,12 @@ class DegradedListerWatcher(Generic[T_co]):
                 raise
         return Page(items, page.resource_version, page.continue_token, page.unidentifiable)
 
-    async def _list_without_recording(self, options: ListOptions, on_item: OnItem[T_co] | None) -> Page[T_co]:
+    async def _list_without_recording(self, options: ListOptions, on_item: OnItem[T] | None) -> Page[T]:
         """Fetch and validate one page without changing the quarantine. Newly invalid objects are omitted.
 
         The reflector discards the items, but a user's wrapper around this source may keep track of them.
         """
-        items: Items[T_co] = []
+        items: Items[T] = []
         hand_on = items.append if on_item is None else on_item
 
         def validate(item: Item[KubeObject] | Withheld) -> None:
@@ -274,7 +272,7 @@ class DegradedListerWatcher(Generic[T_co]):
             if not problems:
                 digest = content_digest(item.object.raw)
                 decoded = Item(item.key, item.uid, item.resource_version, item.labels, value, digest)
-                hand_on(cast("Item[T_co]", item if self._validator.decode is None else decoded))
+                hand_on(cast("Item[T]", item if self._validator.decode is None else decoded))
             elif (entry := self._quarantine.get(item.key)) is not None:
                 hand_on(Withheld(item.key, item.uid, item.resource_version, entry))
 
@@ -328,7 +326,7 @@ class DegradedListerWatcher(Generic[T_co]):
                 text = "these known-bad keys can never match an object of %s, so they quarantine nothing: %s%s"
                 _logger.warning(text, self.resource, "; ".join(mistakes[:_KEYS_NAMED]), more)
 
-    def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[T_co]]]:
+    def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[T]]]:
         """Return a context manager that opens a watch and yields its validated events.
 
         While the watch is open, a background task logs periodic reminders about the quarantined objects.
@@ -345,7 +343,7 @@ class DegradedListerWatcher(Generic[T_co]):
         return self._watch(options)
 
     @asynccontextmanager
-    async def _watch(self, options: WatchOptions) -> AsyncGenerator[AsyncIterator[Event[T_co]]]:
+    async def _watch(self, options: WatchOptions) -> AsyncGenerator[AsyncIterator[Event[T]]]:
         so_far = _ListSoFar(self._ledger.mark()) if options.send_initial_events else None
         async with self._source.watch(options) as events:
             self._ledger.log_pending()
@@ -376,7 +374,7 @@ class DegradedListerWatcher(Generic[T_co]):
 
     async def _validate_events(
         self, events: AsyncIterator[Event[KubeObject]], so_far: _ListSoFar | None
-    ) -> AsyncGenerator[Event[T_co]]:
+    ) -> AsyncGenerator[Event[T]]:
         async for event in events:  # no time slicing here, because the consumer yields to the event loop
             if isinstance(event, (Item, Withheld)):  # a tuple, because `A | B` would be rebuilt for each event
                 checked = self._validate(event)
@@ -397,7 +395,7 @@ class DegradedListerWatcher(Generic[T_co]):
                     so_far = None
                 yield event
 
-    def _validate(self, item: Item[KubeObject] | Withheld) -> Item[T_co] | Withheld:
+    def _validate(self, item: Item[KubeObject] | Withheld) -> Item[T] | Withheld:
         if isinstance(item, Withheld):
             return Withheld(item.key, item.uid, item.resource_version, self._record_withheld(item.entry))
         try:
@@ -416,9 +414,9 @@ class DegradedListerWatcher(Generic[T_co]):
             self._ledger.drop_if_replaced(key, item.uid)
             self._ledger.clear(key, Transition.RECOVERED)
         if self._validator.decode is None:
-            return cast("Item[T_co]", item)
+            return cast("Item[T]", item)
         digest = content_digest(raw)  # lets a relist recognize an unchanged value that has no `__eq__`
-        return Item(key, item.uid, item.resource_version, item.labels, cast("T_co", value), digest)
+        return Item(key, item.uid, item.resource_version, item.labels, cast("T", value), digest)
 
     def _record(self, item: Item[KubeObject], problems: Sequence[Problem]) -> QuarantinedObject:
         """Add an invalid object to the quarantine, or refresh its entry, and return the entry."""
@@ -455,7 +453,7 @@ class DegradedListerWatcher(Generic[T_co]):
             " a source class of your own must convert each object to a KubeObject and wrap that in an Item"
         )
 
-    def _deleted(self, event: Deleted[KubeObject]) -> Deleted[T_co]:
+    def _deleted(self, event: Deleted[KubeObject]) -> Deleted[T]:
         entry = self._quarantine.get(event.key)
         if entry is not None and not is_recreated(entry.uid, event.uid):
             self._ledger.clear(event.key, Transition.DELETED)
@@ -471,7 +469,7 @@ class DegradedListerWatcher(Generic[T_co]):
                 raise
             except Exception:  # noqa: BLE001 - a deletion is applied whatever the last state was
                 last = None
-        return Deleted(event.key, event.uid, event.resource_version, cast("T_co | None", last))
+        return Deleted(event.key, event.uid, event.resource_version, cast("T | None", last))
 
 
 def _without_kubectl(problem: Problem) -> Problem:

@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from informer._core.structural_schema import Schema
 from informer.checks._crd_schema import INT_OR_STRING, schema_at, types_of
 
-Names: TypeAlias = Sequence[str | int | None]
+type Names = Sequence[str | int | None]
 
 _NAMES = {
     "duration": r"(?i:ttl|timeout|interval|duration|period|delay|after|before|window|maxage|expiry|deadline|frequency)$",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import define, evolve, field, frozen
 
-State: TypeAlias = Literal["starting", "live", "stale", "failing", "stopped"]
+type State = Literal["starting", "live", "stale", "failing", "stopped"]
 NOT_INSTALLED = "not-installed"
 """The placeholder `resourceVersion` of the empty list that stands in for an optional resource that is not installed."""
 IN_OTHER_VERSIONS = "in-other-versions"

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from attrs import evolve, fields_dict, frozen
 
@@ -33,8 +33,6 @@ from informer._listerwatcher.shard import Shard, require_shard
 from informer._listerwatcher.source_info import inherit
 from informer._models.reader import Reader
 from informer.checks._field_checks import Check, as_checks, require_metadata_checks
-
-T = TypeVar("T")
 
 
 @frozen
@@ -242,7 +240,7 @@ class InformerFactory:
         optional: bool = False,
     ) -> SharedInformer[KubeObject]: ...
     @overload
-    def informer(
+    def informer[T](
         self,
         resource: Resource,
         /,
@@ -259,7 +257,7 @@ class InformerFactory:
         optional: bool = False,
     ) -> SharedInformer[T]: ...
     @overload
-    def informer(
+    def informer[T](
         self,
         resource: Resource,
         /,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, TypeVar
 
 from attrs import evolve, frozen
 
@@ -25,11 +24,9 @@ from informer._listerwatcher import timeouts
 from informer._listerwatcher.protocol import ListerWatcher
 from informer._listerwatcher.source_info import SourceInfo
 
-T = TypeVar("T")
-
 
 @frozen
-class PerNamespace(Generic[T]):
+class PerNamespace[T]:
     """Describes how to create the sources of an informer that watches a list of namespaces.
 
     Attributes:
@@ -43,7 +40,7 @@ class PerNamespace(Generic[T]):
     options: Callable[[str], InformerOptions]
 
 
-class Scope(Generic[T]):
+class Scope[T]:
     """Keeps one cache in sync with one source.
 
     Each scope syncs, fails and recovers independently of the others, and has its own health and metrics.
@@ -247,7 +244,7 @@ def display_name(resource: Resource, options: InformerOptions) -> str:
     return f"{resource} ({excerpt(options.name)})" if options.name else str(resource)
 
 
-async def _resync(cache: Cache[T], period: float) -> None:
+async def _resync[T](cache: Cache[T], period: float) -> None:
     while True:
         await asyncio.sleep(period)
         await cache.resync()

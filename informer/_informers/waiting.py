@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from informer._cache.misses import Misses
 from informer._core.arguments import describe_argument
@@ -22,15 +22,13 @@ from informer._core.versions import is_decimal
 from informer._health.status import ConnectionStatus
 from informer._informers.scope import Scope
 
-T = TypeVar("T")
-
 # The statuses for wrong credentials, RBAC permissions or selectors, which retrying does not fix. `_MAX_REFUSALS` of
 # them in a row make `wait_for_sync` fail.
 _REFUSALS = frozenset({400, 401, 403, 405, 422})
 _MAX_REFUSALS = 3
 
 
-async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaitable[None]]) -> None:
+async def for_each[T](scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaitable[None]]) -> None:
     """Run `wait` for all scopes concurrently, and raise the first failure. A scope that is removed meanwhile is
     ignored.
     """
@@ -65,7 +63,7 @@ async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -
             raise SyncError("; ".join(late) + f" (waited {waited} s)") from error
 
 
-async def for_sync(scope: Scope[T], timeout: float | None) -> None:
+async def for_sync[T](scope: Scope[T], timeout: float | None) -> None:
     """Wait until the first list is in the store and every index is built."""
     cache, connection = scope.cache, scope.connection
     assert connection is not None
@@ -82,7 +80,7 @@ async def for_sync(scope: Scope[T], timeout: float | None) -> None:
         raise SyncError(scope.sync_error_text()) from scope.last_error
 
 
-async def for_relist(scope: Scope[T], timeout: float) -> bool:
+async def for_relist[T](scope: Scope[T], timeout: float) -> bool:
     """Relist, and return False if that exceeds `timeout` or keeps failing with 403 or 404. The scope itself keeps
     retrying.
     """
@@ -123,7 +121,7 @@ def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> C
     return refused
 
 
-async def for_version(scope: Scope[T], resource_version: str, timeout: float | None) -> None:
+async def for_version[T](scope: Scope[T], resource_version: str, timeout: float | None) -> None:
     """Wait until the cache has reached `resource_version` or a later version."""
     if not isinstance(resource_version, str) or not is_decimal(resource_version):
         raise ValueError(
@@ -144,7 +142,7 @@ async def for_version(scope: Scope[T], resource_version: str, timeout: float | N
         raise InformerError(f"the informer of {scope.name} has ended")
 
 
-async def for_object(
+async def for_object[T](
     scope: Scope[T],
     key: str,
     predicate: Callable[[T | None], object],
@@ -194,7 +192,7 @@ async def for_object(
     return value
 
 
-def satisfies(predicate: Callable[[T], object], state: T) -> bool:
+def satisfies[T](predicate: Callable[[T], object], state: T) -> bool:
     """Return whether the predicate of `wait_until` is true of a state.
 
     Raises:

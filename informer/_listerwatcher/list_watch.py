@@ -7,7 +7,7 @@ import inspect
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from informer._core._aio import TimeSlice
 from informer._core.errors import ApiError, StreamBrokenError
@@ -32,7 +32,6 @@ from informer._listerwatcher.timeouts import WATCH_GRACE
 
 _log = logging.getLogger("informer.api")
 
-T = TypeVar("T")
 
 _LIST_SHAPE = "{'items': [...], 'metadata': {'resourceVersion': ...}}"
 _EVENT_SHAPE = "{'type': 'ADDED', 'object': {...}}"
@@ -259,7 +258,7 @@ class ListWatch:
             raise StreamBrokenError(message, reason="UnreadableEvent") from None
 
 
-async def _wait_until(deadline: float, call: Awaitable[T], overdue: str) -> T:
+async def _wait_until[T](deadline: float, call: Awaitable[T], overdue: str) -> T:
     """Await a call. At the deadline, cancel it and raise a `TimeoutError` with the message `overdue`."""
     timeout = asyncio.timeout_at(deadline)
     try:

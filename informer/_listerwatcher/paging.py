@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from attrs import Factory, define, evolve
 
@@ -13,8 +13,6 @@ from informer._core.errors import ApiError
 from informer._listerwatcher import activity
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, OnItem, Page, Withheld
 
-T = TypeVar("T")
-
 EMPTY_PAGES = 100
 """The number of consecutive empty pages after which a list fails. Empty pages are legal, but each costs a request.
 
@@ -22,7 +20,7 @@ A page does not count if the server sent objects and a filter in the client drop
 """
 
 
-async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T]) -> Page[T]:
+async def list_each[T](source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T]) -> Page[T]:
     """Fetch one page, pass each item to `on_item` as early as the source allows, and return the
     page without its items.
     """
@@ -44,7 +42,7 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
     return Page([], page.resource_version, page.continue_token, page.unidentifiable)
 
 
-async def pages(
+async def pages[T](
     source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T], *, name: str = ""
 ) -> AsyncGenerator[Page[T]]:
     """Fetch all pages of a list, starting at `options`, and yield each page after passing its items to `on_item`.
@@ -63,7 +61,7 @@ async def pages(
 
 
 @define
-class _Pager(Generic[T]):
+class _Pager[T]:
     """Fetches the pages of one list, and fails if the server's pagination loops forever (kubescape#3859)."""
 
     _source: ListerWatcher[T]

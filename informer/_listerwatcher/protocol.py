@@ -9,7 +9,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Generic, Protocol, TypeAlias, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 from attrs import field, frozen
 from msgspec import Struct
@@ -21,13 +21,15 @@ from informer._core.resource import Resource
 from informer._core.seconds import as_seconds, total_seconds
 from informer._listerwatcher import timeouts
 
+# With a type parameter, mypy would infer that an attrs class is invariant, although it is frozen.
 T_co = TypeVar("T_co", covariant=True)
+
 
 NOT_IN_A_CLUSTER = "the object is not in a cluster; correct it at its source"
 """The `Problem.no_command` for the objects of a source whose `suggest_kubectl` is False."""
 
 
-class Item(Struct, Generic[T_co], gc=False, frozen=True):
+class Item[T](Struct, gc=False, frozen=True):
     """A valid object from a list or a watch, together with its identity.
 
     Attributes:
@@ -44,7 +46,7 @@ class Item(Struct, Generic[T_co], gc=False, frozen=True):
     uid: str
     resource_version: str
     labels: Mapping[str, str]
-    object: T_co
+    object: T
     _digest: int = 0
 
     def __repr__(self) -> str:
@@ -73,7 +75,7 @@ class Withheld:
 
 
 @frozen
-class Deleted(Generic[T_co]):
+class Deleted(Generic[T_co]):  # noqa: UP046
     """A watch event for an object that was deleted, or that no longer matches the selectors.
 
     Attributes:
@@ -107,11 +109,11 @@ class Bookmark:
 
 # The events of a watch. ADDED and MODIFIED both become an Item, because the store knows whether it has the object. An
 # ERROR event is raised as an ApiError.
-Event: TypeAlias = Item[T_co] | Withheld | Deleted[T_co] | Bookmark
+type Event[T] = Item[T] | Withheld | Deleted[T] | Bookmark
 
 
 @frozen
-class Page(Generic[T_co]):
+class Page(Generic[T_co]):  # noqa: UP046
     """One page of a list.
 
     Attributes:
@@ -178,7 +180,7 @@ class WatchOptions:
         as_seconds(self.request_timeout, "request_timeout")
 
 
-class ListerWatcher(Protocol[T_co]):
+class ListerWatcher[T](Protocol):
     """The protocol for a source of objects, like client-go's `ListerWatcher`.
 
     A source is never opened or closed as a whole. A watch's connection belongs to the context manager that `watch()`
@@ -200,7 +202,7 @@ class ListerWatcher(Protocol[T_co]):
         """The resource that is listed and watched."""
         ...
 
-    async def list(self, options: ListOptions, /) -> Page[T_co]:
+    async def list(self, options: ListOptions, /) -> Page[T]:
         """Fetch one page of a list.
 
         The caller can abandon a list after any page, so do not hold a lock until the last page. A request without a
@@ -215,7 +217,7 @@ class ListerWatcher(Protocol[T_co]):
         """
         ...
 
-    def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[T_co]]]:
+    def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[T]]]:
         """Return a context manager that opens a watch, yields an iterator of its events, and closes the watch on exit.
 
         Args:
@@ -228,8 +230,8 @@ class ListerWatcher(Protocol[T_co]):
         ...
 
 
-Items: TypeAlias = builtins.list[Item[T_co] | Withheld]
-OnItem: TypeAlias = Callable[[Item[T_co] | Withheld], None]
+type Items[T] = builtins.list[Item[T] | Withheld]
+type OnItem[T] = Callable[[Item[T] | Withheld], None]
 
 
 def same_digest[T](one: Item[T], other: Item[T]) -> bool:

@@ -6,6 +6,7 @@ generated for the Kubernetes clients, such as `V1Pod`. To support another kind, 
 
 from __future__ import annotations
 
+import annotationlib
 import dataclasses
 import inspect
 import re
@@ -138,11 +139,8 @@ def resolve(hint: Any, scope: Mapping[str, Any]) -> Any:
 
 
 def _annotations(cls: type) -> Mapping[str, Any]:
-    if sys.version_info >= (3, 14):  # by default, reading annotations evaluates all of them and may raise NameError
-        import annotationlib  # noqa: PLC0415
-
-        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
-    return inspect.get_annotations(cls)
+    # By default, reading annotations evaluates all of them and may raise NameError.
+    return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
 
 
 def hint_and_owner(cls: type, name: str, local_classes: Mapping[str, type]) -> tuple[Any, type]:

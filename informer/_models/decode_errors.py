@@ -13,7 +13,7 @@ import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 from attrs import evolve
@@ -22,7 +22,7 @@ from informer._codec import fields, raw_json
 from informer._core.credential_patterns import mask_message
 from informer._core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt
 
-Decode: TypeAlias = Callable[[bytes], object]
+type Decode = Callable[[bytes], object]
 
 _OUR_PACKAGE = __name__.partition(".")[0]
 _MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason

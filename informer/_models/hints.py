@@ -19,7 +19,7 @@ import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Annotated, Any, Literal, TypeAlias, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 from attrs import Factory, define, evolve, frozen
@@ -49,7 +49,7 @@ from informer._models.spelling import warn_of_timedelta
 from informer._models.type_variables import Bindings, bindings_by_class, type_arguments, unwrap
 from informer._models.unions import TaggedUnion, UntaggedUnion
 
-_Constraints: TypeAlias = tuple[msgspec.Meta, ...]
+type _Constraints = tuple[msgspec.Meta, ...]
 
 # The container that is created for each collection hint.
 _ARRAYS: Mapping[object, type] = {

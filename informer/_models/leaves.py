@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 from functools import lru_cache
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 import msgspec
 
@@ -37,9 +37,6 @@ class LeafValue(Protocol):
     @classmethod
     def _from_python(cls, value: object) -> Self:
         """Convert a value that pydantic received, from JSON or in a constructor. Raise ValueError if it is invalid."""
-
-
-_LeafClass = TypeVar("_LeafClass", bound=type[LeafValue])
 
 
 class LeafType:
@@ -95,7 +92,7 @@ def serializing(*, keeps_json_types: bool) -> Iterator[None]:
         _keeps_json_types.reset(token)
 
 
-def leaf_type(check: FieldCheck) -> Callable[[_LeafClass], _LeafClass]:
+def leaf_type[LeafClass: type[LeafValue]](check: FieldCheck) -> Callable[[LeafClass], LeafClass]:
     """Declare the decorated class as a leaf type. Its instances must be immutable, because objects share them.
 
     Args:
@@ -117,7 +114,7 @@ def leaf_type(check: FieldCheck) -> Callable[[_LeafClass], _LeafClass]:
         read = cls._from_python
         return pydantic_types.schema(cls, read=read, write=write, written_as="str_schema")
 
-    def declare(cls: _LeafClass) -> _LeafClass:
+    def declare(cls: LeafClass) -> LeafClass:
         _declared[cls] = LeafType(cls, check)
         cls.__get_pydantic_core_schema__ = classmethod(pydantic_schema)  # type: ignore[attr-defined]
         return cls

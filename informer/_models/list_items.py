@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.problems import Path
 
-_Objects: TypeAlias = Mapping[int, Mapping[str, Any]]
+type _Objects = Mapping[int, Mapping[str, Any]]
 """List items that are JSON objects, by index."""
 
 _IDENTIFYING_KEYS = ("uid", "name", "type", "key")

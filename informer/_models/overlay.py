@@ -164,7 +164,7 @@ def _is_same(written: Any, read: Any) -> bool:
     if isinstance(written, dict) and isinstance(read, dict):
         return written.keys() == read.keys() and all(_is_same_field(written, read, key) for key in written)
     if isinstance(written, list) and isinstance(read, list):
-        return len(written) == len(read) and all(map(_is_same, written, read))
+        return len(written) == len(read) and all(map(_is_same, written, read, strict=True))
     return same_json(written, read)
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, ROUND_UP, Context, Decimal
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from informer._models.leaves import leaf_type
 from informer.checks import _field_checks as field_checks
 from informer.checks._formats import quantity_problem, split_quantity
 
-_Notation: TypeAlias = Literal["decimal", "binary", "exponent"]
+type _Notation = Literal["decimal", "binary", "exponent"]
 """How a quantity is formatted: `1k`, `1Ki` or `1e3`. Go calls these DecimalSI, BinarySI and DecimalExponent."""
 
 _DECIMAL = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}

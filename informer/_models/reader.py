@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Sequence
 from functools import cached_property, lru_cache
-from typing import Any, Generic, TypeVar, get_origin
+from typing import Any, get_origin
 
 import msgspec
 
@@ -25,8 +25,6 @@ from informer._models.pydantic.models import PydanticShape
 from informer._models.pydantic.schemas import classes_in
 from informer._models.secret_fields import SecretFields
 from informer._models.shapes import Shape
-
-T = TypeVar("T")
 
 _METADATA_ONLY_KEYS = frozenset({"apiVersion", "kind", "metadata"})
 
@@ -58,7 +56,7 @@ class ModelledObject(KubeObject, gc=False, frozen=True, eq=False):
         return KubeObject, super().__reduce__()[1]
 
 
-class Reader(Generic[T]):
+class Reader[T]:
     """Reads the objects of one resource into one model. An informer calls it as its `decode` function.
 
     Args:

@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from types import FrameType, ModuleType
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from attrs import frozen
@@ -28,7 +28,7 @@ from informer._models.pydantic.nodes import Node, NodeTree
 from informer._models.shapes import Collection, LeafKeyedMap, Shape
 from informer._models.unions import alternatives
 
-_Position: TypeAlias = Shape | Node
+type _Position = Shape | Node
 
 _OUR_PACKAGE = __name__.partition(".")[0]
 

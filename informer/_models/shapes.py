@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
-from typing import Annotated, Any, Literal, Optional, TypeAlias, get_args, get_origin
+from typing import Annotated, Any, Literal, Optional, get_args, get_origin
 
 import msgspec
 from attrs import define, field
@@ -26,7 +26,7 @@ from informer._models.fast_path import RAW_NULL, FastPath
 from informer._models.leaves import LeafType
 from informer._models.tags import Outline
 
-FastPaths: TypeAlias = dict["Shape", FastPath]
+type FastPaths = dict["Shape", FastPath]
 """The fast paths of the classes visited so far. It ends the recursion for a class that contains itself."""
 
 NULL = b"null"

@@ -48,7 +48,7 @@ def nearest_first(key: str, spellings: Iterable[str]) -> list[str]:
     """
 
     def precedence(spelling: str) -> tuple[bool, int, str]:
-        differing_characters = sum(map(str.__ne__, spelling, key))
+        differing_characters = sum(map(str.__ne__, spelling, key, strict=False))
         return "-" in spelling, differing_characters, spelling
 
     return sorted(spellings, key=precedence)
@@ -90,7 +90,7 @@ def _differing_parts(one: str, other: str) -> tuple[str, str]:
 
 
 def _common_prefix_length(one: str, other: str) -> int:
-    return sum(takewhile(bool, map(str.__eq__, one, other)))
+    return sum(takewhile(bool, map(str.__eq__, one, other, strict=False)))
 
 
 def _is_one_swap(one: str, other: str) -> bool:

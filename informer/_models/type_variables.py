@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Mapping
-from typing import Any, TypeAlias, TypeVar, Union, get_args, get_origin
+from typing import Any, TypeVar, Union, get_args, get_origin
 
-Bindings: TypeAlias = Mapping[object, Any]
+type Bindings = Mapping[object, Any]
 """The type that each type variable, and `Self`, stands for."""
 
 _QUALIFIERS = {"Final", "Required", "NotRequired", "ReadOnly"}  # by name, because typing_extensions has its own objects

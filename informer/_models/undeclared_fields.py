@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.problems import Path, path_text
@@ -22,9 +22,9 @@ from informer._models.encoded import EncodedDict, EncodedInstance, has_instances
 from informer._models.list_items import have_names, pair_items, pair_with_stored
 from informer._models.position import Position, is_comparable, key_in, undeclared, with_stored_map_keys
 
-OldItem: TypeAlias = tuple[Any, Any]
+type OldItem = tuple[Any, Any]
 """A value as the model has read it, and as it is stored."""
-_OriginOf: TypeAlias = Callable[[Any], OldItem | None]
+type _OriginOf = Callable[[Any], OldItem | None]
 
 _MAX_FIELDS_NAMED = 10
 

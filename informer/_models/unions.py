@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from attrs import define, field
@@ -17,7 +17,7 @@ from informer._models.shapes import Collection, Deferred, Nullable, Shape, split
 from informer._models.spelling import missing_field
 from informer._models.tags import Selector
 
-_Outcome: TypeAlias = tuple[Any, list[Problem]]
+type _Outcome = tuple[Any, list[Problem]]
 
 _CONTAINER_TYPES = {b"{": "object", b"[": "array"}
 _outcomes: ContextVar[dict[tuple[Shape, Path, bytes], _Outcome]] = ContextVar("outcomes of unions")

@@ -17,7 +17,7 @@ import json
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from typing import Any, TypeAlias
+from typing import Any
 
 from attrs import frozen
 
@@ -62,8 +62,8 @@ class Absent:
     final_state: KubeObject | None = None
 
 
-Observation: TypeAlias = KubeObject | QuarantinedObject | Absent
-Decide: TypeAlias = Callable[[Observation], Awaitable[bool]]
+type Observation = KubeObject | QuarantinedObject | Absent
+type Decide = Callable[[Observation], Awaitable[bool]]
 """Receives each observation, and returns whether the wait has succeeded."""
 
 

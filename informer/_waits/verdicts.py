@@ -8,7 +8,7 @@ import inspect
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from datetime import timedelta
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from attrs import define, evolve
 
@@ -25,8 +25,6 @@ from informer._core.seconds import as_optional_seconds
 from informer._waits.observer import Absent, Observation, Observer
 from informer._waits.summary import summarize
 
-T = TypeVar("T")
-
 
 @overload
 async def wait_for(
@@ -42,7 +40,7 @@ async def wait_for(
     recheck_period: float | timedelta | None = None,
 ) -> KubeObject: ...
 @overload
-async def wait_for(
+async def wait_for[T](
     api_client: CallsApi,
     resource: Resource,
     name: str,

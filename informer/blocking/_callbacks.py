@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import ParamSpec
 
 from informer._core.functions import is_asynchronous
-
-P = ParamSpec("P")
 
 
 def require_plain(function: object, what: str) -> None:
@@ -27,7 +24,7 @@ def require_plain(function: object, what: str) -> None:
         )
 
 
-def for_thread(function: Callable[P, object], what: str) -> Callable[P, None]:
+def for_thread[**P](function: Callable[P, object], what: str) -> Callable[P, None]:
     """Return a function that does the same, but turns `sys.exit()` into an ordinary error.
 
     SystemExit would end the private event loop, and with it everything else on the connection, but not the process.

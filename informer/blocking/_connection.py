@@ -8,15 +8,13 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
 from functools import partial
-from typing import Any, NoReturn, Protocol, Self, TypeAlias, TypeVar
+from typing import Any, NoReturn, Protocol, Self
 
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
 from informer._client.http.transport import CallsApi, Transport
 from informer._core.loop_thread import CallBack, LoopThread
 from informer._informers.factory import InformerFactory
-
-T = TypeVar("T")
 
 
 class Connection:
@@ -89,7 +87,7 @@ class _Api(Protocol):
     def api_client(self) -> object: ...
 
 
-Client: TypeAlias = _ApiClient | _Api | Connection
+type Client = _ApiClient | _Api | Connection
 """An `ApiClient` of the package `kubernetes`, one of its API objects such as `CoreV1Api`, or a `Connection`."""
 
 
@@ -113,7 +111,7 @@ def connect(kubeconfig: str | os.PathLike[str] | None = None, context: str | Non
     return Connection(open_sender(kubeconfig, context))
 
 
-def run(client: Client, function: Callable[[CallsApi, CallBack], Awaitable[T]]) -> T:
+def run[T](client: Client, function: Callable[[CallsApi, CallBack], Awaitable[T]]) -> T:
     """Await `function(api, call_back)` on a private event loop, and return its result.
 
     `await call_back(callback, *arguments)` runs one of the user's callbacks in the calling thread. With the caller's

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from attrs import evolve
 
@@ -21,8 +21,6 @@ from informer.blocking._connection import Client
 from informer.blocking._lifetime import STOP_SECONDS, Lifetime
 from informer.blocking._shared_informer import SharedInformer
 from informer.checks._field_checks import Check
-
-T = TypeVar("T")
 
 
 class InformerFactory:
@@ -147,7 +145,7 @@ class InformerFactory:
         optional: bool = False,
     ) -> SharedInformer[KubeObject]: ...
     @overload
-    def informer(
+    def informer[T](
         self,
         resource: Resource,
         /,
@@ -164,7 +162,7 @@ class InformerFactory:
         optional: bool = False,
     ) -> SharedInformer[T]: ...
     @overload
-    def informer(
+    def informer[T](
         self,
         resource: Resource,
         /,

@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, NoReturn, ParamSpec, TypeVar
+from typing import Any, NoReturn
 from weakref import WeakSet
 
 from informer._cache.handlers import Handler
@@ -33,8 +33,6 @@ from informer.blocking._connection import Client, Connection
 
 _log = logging.getLogger("informer.handlers")
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 STOP_SECONDS = 10
 """How long a stop waits for running handlers by default."""
@@ -103,7 +101,7 @@ class Lifetime:
         if self.why_frozen():
             raise InformerError(self.why_frozen()) from self.failure
 
-    def run(self, function: Callable[[], Awaitable[T]]) -> T:
+    def run[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Await `function()` on the loop, and return its result.
 
         Raises:
@@ -112,7 +110,7 @@ class Lifetime:
         self.require_running()
         return self.thread.run(lambda _: function())
 
-    def wait(self, function: Callable[[CallBack], Awaitable[T]]) -> T:
+    def wait[T](self, function: Callable[[CallBack], Awaitable[T]]) -> T:
         """Await `function(call_back)` on the loop, and return its result. If a stop ends the wait, the error says so.
 
         Raises:
@@ -140,7 +138,7 @@ class Lifetime:
             if self.thread.forked or not has_stopped:
                 raise
 
-    def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a plain function on the loop, and return its result. The errors are those of `run`."""
 
         async def call_it() -> T:

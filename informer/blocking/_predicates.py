@@ -10,17 +10,14 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import TypeVar
 
 from informer._core.loop_thread import CallBack
 from informer._core.tasks import create_task
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._informers.waiting import satisfies
 
-T = TypeVar("T")
 
-
-async def wait_until(
+async def wait_until[T](
     informer: SharedInformer[T],
     key: str,
     predicate: Callable[[T | None], object],

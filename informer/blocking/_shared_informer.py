@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, contextmanager, s
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, NoReturn, Self, TypeVar, cast
+from typing import Any, NoReturn, Self, cast
 
 from attrs import evolve
 
@@ -36,10 +36,8 @@ from informer.blocking._lifetime import STOP_SECONDS, Lifetime
 
 _log = logging.getLogger("informer.handlers")
 
-T = TypeVar("T")
 
-
-class SharedInformer(Generic[T]):
+class SharedInformer[T]:
     """Keeps a cache of one resource up to date, and notifies handlers of every change. `InformerFactory.informer`
     returns it, already running.
 
@@ -399,7 +397,7 @@ class SharedInformer(Generic[T]):
             self._lifetime.try_to_run(stack.aclose)
 
 
-class _ChangesBlock(Generic[T]):
+class _ChangesBlock[T]:
     """The result of `changes()`, which names the fix if it is iterated without `with`, as `Watch().stream()` is."""
 
     def __init__(self, manager: AbstractContextManager[T]) -> None:
@@ -417,7 +415,7 @@ class _ChangesBlock(Generic[T]):
         )
 
 
-class _Changes(Generic[T]):
+class _Changes[T]:
     """Takes changes straight from the informer's queue, and turns to the loop only to wait for more.
 
     No change is in transit between threads, so an exception from a signal handler during the wait loses none. This is

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from informer._client.http.transport import CallsApi
 from informer._core.loop_thread import CallBack
@@ -14,8 +14,6 @@ from informer._core.resource import Resource
 from informer._waits import verdicts
 from informer.blocking._callbacks import require_plain
 from informer.blocking._connection import Client, run
-
-T = TypeVar("T")
 
 
 @overload
@@ -32,7 +30,7 @@ def wait_for(
     recheck_period: float | timedelta | None = None,
 ) -> KubeObject: ...
 @overload
-def wait_for(
+def wait_for[T](
     client: Client,
     resource: Resource,
     name: str,

@@ -11,7 +11,7 @@ from attrs import evolve, frozen
 from informer._codec.fields import Steps
 from informer._core.fix_values import A_VALUE
 from informer._core.objects import KubeObject
-from informer._core.problems import JsonType, Problem
+from informer._core.problems import JSON_TYPES, Problem
 from informer.checks import _field_checks as field_checks
 from informer.checks._field_checks import FieldCheck, parsed
 from informer.checks._value_types import TypeName, of_type
@@ -22,7 +22,7 @@ COMMA = "\\,"  # An escaped comma inside a value of --allow.
 
 def _required(path: str) -> FieldCheck:
     # The field's type is unknown, so the fix command must be able to store any type.
-    check = FieldCheck(path, lambda _: None, A_VALUE, nullable=False, required=True, expected_types=get_args(JsonType))
+    check = FieldCheck(path, lambda _: None, A_VALUE, nullable=False, required=True, expected_types=JSON_TYPES)
     return for_a_string(check) if _is_label_or_annotation(parsed(check).steps) else check
 
 
@@ -53,7 +53,7 @@ KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
     "quantity": field_checks.quantity,
     "int-or-string": field_checks.int_or_string,
     "timestamp": field_checks.timestamp,
-    **{name: partial(of_type, name=name) for name in get_args(TypeName)},
+    **{name: partial(of_type, name=name) for name in get_args(TypeName.__value__)},
     "required": _required,
     "absent": lambda path: _Absent(path, lambda _: "an unknown field", ""),
 }

@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date
 from functools import partial
-from typing import TYPE_CHECKING, Any, get_args
+from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
@@ -27,7 +27,7 @@ from informer._codec import fields, raw_json
 from informer._codec.fields import Steps
 from informer._core.constant_reasons import constant
 from informer._core.objects import KubeObject
-from informer._core.problems import JsonType, Path, Problem, are_plain, as_secret
+from informer._core.problems import JSON_TYPES, JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
 from informer._core.structural_schema import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema
 from informer.checks import _openapi_formats as openapi_formats
@@ -257,7 +257,7 @@ def types_of(schema: Schema) -> tuple[JsonType, ...]:
     """Return the JSON types that a field's schema allows, or an empty tuple if it declares none."""
     if schema.get(INT_OR_STRING):
         return ("integer", "string")
-    return (schema["type"],) if schema.get("type") in get_args(JsonType) else ()
+    return (schema["type"],) if schema.get("type") in JSON_TYPES else ()
 
 
 def _require_shapes(schema: Schema, where: str) -> None:

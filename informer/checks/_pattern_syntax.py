@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 import string
 from functools import cache
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import frozen
 
@@ -38,7 +38,7 @@ class Characters:
         return (is_in_range or any(character in named for named in self.classes)) != self.negated
 
 
-Anchor: TypeAlias = Literal["text start", "text end", "line start", "line end", "word boundary", "no word boundary"]
+type Anchor = Literal["text start", "text end", "line start", "line end", "word boundary", "no word boundary"]
 
 
 @frozen
@@ -64,7 +64,7 @@ class Repeat:
     most: int | None
 
 
-Node: TypeAlias = Characters | Anchor | Series | Choice | Repeat
+type Node = Characters | Anchor | Series | Choice | Repeat
 
 _MOST_REPETITIONS = 1000
 _REPETITION = re.compile(r"(?:([*+?])|\{(0|[1-9][0-9]*)(,(0|[1-9][0-9]*)?)?\})\??")

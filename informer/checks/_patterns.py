@@ -13,12 +13,12 @@ or for a free-threaded Python. This module therefore uses Thompson's constructio
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Literal, TypeAlias, assert_never
+from typing import Literal, assert_never
 
 from informer.checks._pattern_syntax import WORD, Anchor, Characters, Choice, Node, Repeat, Series, parse
 
 # What is on one side of a position in the string. Anchors depend on nothing else.
-_Side: TypeAlias = Literal["edge", "newline", "word", "other"]
+type _Side = Literal["edge", "newline", "word", "other"]
 
 _MOST_NODES = 100_000  # Nested repetitions multiply.
 _FINAL_STEP = 0

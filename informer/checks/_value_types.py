@@ -6,14 +6,14 @@ import json
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from informer._codec.fields import ValueValidator
 from informer._core.problems import JsonType, are_plain
 from informer.checks import _formats as formats
 from informer.checks._field_checks import FieldCheck, as_words
 
-TypeName: TypeAlias = Literal[
+type TypeName = Literal[
     "string", "integer", "number", "boolean", "array", "object", "base64", "enum",
     "int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64",
 ]  # fmt: skip

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, TypeVar, cast, overload
+from typing import Any, Literal, cast, overload
 
 from informer._codec.json_equality import canonical_json
 from informer._core.arguments import (
@@ -37,8 +37,6 @@ from informer.controller._writes.verbs.get_or_create import GetOrCreate
 from informer.controller._writes.verbs.json_patch import ObjectJsonPatch, ScaleJsonPatch, StatusJsonPatch
 from informer.controller._writes.verbs.patch import FinalizerPatch, ObjectPatch, ScalePatch
 from informer.controller._writes.verbs.status import PlainStatusPatch, StatusPatch
-
-T = TypeVar("T")
 
 
 class Context:
@@ -211,7 +209,7 @@ class Context:
         self, resource: Resource, name: str, *, namespace: str = "", model: None = None
     ) -> KubeObject | None: ...
     @overload
-    async def get(self, resource: Resource, name: str, *, namespace: str = "", model: type[T]) -> T | None: ...
+    async def get[T](self, resource: Resource, name: str, *, namespace: str = "", model: type[T]) -> T | None: ...
     async def get(self, resource: Resource, name: str, *, namespace: str = "", model: type | None = None) -> Any:
         """Read one object from the API server. Use this for a kind that is not worth an informer, such as one Secret.
 
@@ -279,7 +277,7 @@ class Context:
         subresource: Literal["", "status"] = "",
     ) -> KubeObject: ...
     @overload
-    async def edit(
+    async def edit[T](
         self,
         resource: Resource,
         name: str,

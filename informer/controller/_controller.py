@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from copy import deepcopy
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
+from typing import Any, Self
 
 from eviction import Requeue
 from informer._cache.instances import instance_of
@@ -42,20 +42,12 @@ from informer.controller._writes.send.writer import Writer
 
 _log = logging.getLogger("informer.controller")
 
-T = TypeVar("T")
-# The default makes a bare `Controller` mean `Controller[KubeObject]`. `typing` only supports it from Python 3.13.
-if TYPE_CHECKING:
-    import typing_extensions
 
-    M = typing_extensions.TypeVar("M", default=KubeObject)
-else:
-    M = TypeVar("M")
-
-Reconcile: TypeAlias = Callable[[M, Context], Awaitable[Requeue | None]]
-Finalize: TypeAlias = Callable[[M | QuarantinedObject, Context], Awaitable[Requeue | None]]
+type Reconcile[M = KubeObject] = Callable[[M, Context], Awaitable[Requeue | None]]
+type Finalize[M = KubeObject] = Callable[[M | QuarantinedObject, Context], Awaitable[Requeue | None]]
 
 
-class Controller(Runner, Generic[M]):
+class Controller[M = KubeObject](Runner):
     """Calls a reconcile function for each object that is new or has changed, and retries after a failure.
 
     Create a controller with `Manager.controller`. The reconcile function receives the cached `KubeObject`, or a
@@ -137,7 +129,7 @@ class Controller(Runner, Generic[M]):
             self._triggers.listen(child, partial(self._owners, child), None, reads_withheld=True)
         return self
 
-    def watches(
+    def watches[T](
         self,
         informer: SharedInformer[T],
         keys: Callable[[T], Iterable[str]],
@@ -465,7 +457,7 @@ class Controller(Runner, Generic[M]):
                 _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
 
 
-def _call_with_context(function: Callable[[Any, Context], T], obj: Any, context: Context) -> T:
+def _call_with_context[T](function: Callable[[Any, Context], T], obj: Any, context: Context) -> T:
     """Call a reconcile or finalizer function. If its parameters do not fit, say what they should be."""
     try:
         return function(obj, context)

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from inspect import isawaitable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from eviction import Requeue
 from informer._core.errors import ApiError, NotSyncedError, is_gone
 from informer._core.resource import Resource
 from informer.controller._leaderelection.elector import NotLeaderError
-
-T = TypeVar("T")
 
 
 class TerminalError(Exception):
@@ -55,7 +53,7 @@ class NotAsyncError(TerminalError):
     """The caller's function is not asynchronous. It has already run to completion, so a retry would repeat its work."""
 
 
-def require_awaitable(result: Awaitable[T], function: Callable[..., object]) -> Awaitable[T]:
+def require_awaitable[T](result: Awaitable[T], function: Callable[..., object]) -> Awaitable[T]:
     """Return the result of calling the caller's function, or raise NotAsyncError if that result is not awaitable.
 
     This cannot be checked before the call, because a plain function may return a coroutine.

@@ -18,7 +18,7 @@ from contextlib import AsyncExitStack
 from datetime import timedelta
 from functools import cached_property
 from types import TracebackType
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from attrs import evolve
 
@@ -62,7 +62,6 @@ from informer.controller._writes.send.writer import Writer
 
 _log = logging.getLogger("informer.controller")
 
-T = TypeVar("T")
 
 _BACKOFF = Backoff()
 
@@ -403,7 +402,7 @@ class Manager:
 
     # ------------------------------------------------------------------ controllers
 
-    def controller(
+    def controller[T](
         self,
         informer: SharedInformer[T],
         reconcile: Reconcile[T],

@@ -10,7 +10,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable, Sequence
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from eviction import Requeue
 from eviction._decide.pass_results import in_sensitive_reconcile
@@ -40,7 +40,7 @@ from informer.controller._writes.record.history import History
 from informer.controller._writes.record.markers import MarkerChecks
 from informer.controller._writes.send.writer import Writer
 
-Work: TypeAlias = Coroutine[Any, Any, None]
+type Work = Coroutine[Any, Any, None]
 
 
 class Runner(ABC):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Self, TypeAlias, TypeVar
+from typing import Self
 
 from attrs import evolve
 
@@ -18,9 +18,7 @@ from informer.controller._urgent_queue import UrgentQueue
 from informer.controller._workqueue import Backoff, WorkItem
 from informer.controller._writes.send.writer import Writer
 
-T = TypeVar("T")
-
-Pass: TypeAlias = Callable[[Context], Awaitable[Requeue | None]]
+type Pass = Callable[[Context], Awaitable[Requeue | None]]
 
 
 class Singleton:
@@ -40,7 +38,7 @@ class Singleton:
         """The singleton's name in logs and metrics. It is also the `key` of its `Context`."""
         return self._runner.name
 
-    def watches(self, informer: SharedInformer[T], /, *, changed: Callable[[T], object] | None = None) -> Self:
+    def watches[T](self, informer: SharedInformer[T], /, *, changed: Callable[[T], object] | None = None) -> Self:
         """Trigger a reconcile whenever an informer's object is created, changed, deleted or quarantined.
 
         Args:
@@ -83,7 +81,7 @@ class SingletonRunner(Runner):
         )
         self._function = function
 
-    def listen(self, informer: SharedInformer[T], changed: Callable[[T], object] | None) -> None:
+    def listen[T](self, informer: SharedInformer[T], changed: Callable[[T], object] | None) -> None:
         """Trigger a reconcile for each change to an informer's objects."""
         if informer.resource.sensitive:
             self._reporter = evolve(self._reporter, sensitive=True)

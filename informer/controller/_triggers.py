@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from inspect import isabstract
-from typing import Any, Protocol, TypeVar, get_type_hints
+from typing import Any, Protocol, get_type_hints
 
 from attrs import define, field
 
@@ -28,8 +28,6 @@ from informer.controller._run import Run
 
 _log = logging.getLogger("informer.controller")
 
-
-T = TypeVar("T")
 
 BACKGROUND = -100
 """The low priority of keys that come from the initial list or a resync, so that real changes are reconciled first."""
@@ -56,7 +54,7 @@ class Triggers:
     listens_to: list[SharedInformer[Any]] = field(factory=list, init=False)
     handlers: list[Registration] = field(factory=list, init=False)
 
-    def listen(
+    def listen[T](
         self,
         informer: SharedInformer[T],
         keys: Callable[[Any], Iterable[str]],

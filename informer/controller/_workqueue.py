@@ -31,7 +31,6 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator
 from datetime import timedelta
-from typing import Generic, TypeVar
 
 import msgspec
 from attrs import field, frozen
@@ -46,8 +45,6 @@ from informer._core.arguments import (
 from informer._core.seconds import as_seconds, total_seconds
 from informer._core.timers import tick_seconds
 from informer.controller._failures import retry_delay
-
-K = TypeVar("K", bound=Hashable)
 
 _OLDEST_EVERY = 5
 """To prevent starvation, every n-th `get` returns the key that has waited longest, whatever its priority."""
@@ -96,7 +93,7 @@ class Backoff:
 
 
 @frozen(eq=False)
-class WorkItem(Generic[K]):
+class WorkItem[K: Hashable]:
     """A key that `WorkQueue.get` has given to a worker. The worker must return it with `done` or `postpone`.
 
     Attributes:
@@ -113,7 +110,7 @@ class WorkItem(Generic[K]):
     queued_seconds: float
 
 
-class Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
+class Entry[K: Hashable](msgspec.Struct, gc=False, eq=False):
     """The state of a key that is waiting, delayed or being processed. The queue keeps nothing about other keys.
 
     The class uses `gc=False`, because the garbage collector would block the event loop to visit 100,000 entries. As
@@ -157,7 +154,7 @@ class Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
             self.due, self.priority = min(due, self.due), max(priority, self.priority)
 
 
-class WorkQueue(Generic[K]):
+class WorkQueue[K: Hashable]:
     """A work queue like client-go's: it deduplicates keys, and never gives one key to two workers at once.
 
     A key is queued at most once. If it is added with two delays, the earlier one applies, and an `add` without a
@@ -398,7 +395,7 @@ def seconds_to_deadline(requeue: Requeue, *, held_seconds: float) -> float:
     return math.inf if requeue.deadline_in is None else requeue.deadline_in
 
 
-class _Waiting(Generic[K]):
+class _Waiting[K: Hashable]:
     """The keys that are ready for a worker, ordered both by priority and by age."""
 
     def __init__(self) -> None:
@@ -440,7 +437,7 @@ class _Waiting(Generic[K]):
             del self._by_priority[entry.level]
 
 
-class _Delayed(Generic[K]):
+class _Delayed[K: Hashable]:
     """The keys that are due in the future, in a heap ordered by time.
 
     The heap contains only times and ticket numbers. A removed key leaves its ticket in the heap for a while, but

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from informer._core.loop_thread import LoopThread
 from informer._core.resource import Resource, built_in_kind, singular
@@ -17,7 +17,7 @@ from informer.testing._apiserver.objects import Objects, Propagation, Served, Va
 from informer.testing._threads import in_serving_thread, other_thread
 from informer.testing._virtual import now as loop_now
 
-PathParts: TypeAlias = tuple[str, str, str]
+type PathParts = tuple[str, str, str]
 
 _AS_GIVEN: Final = WriteOptions(direct=True)
 

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 from attrs import Factory, define, frozen
 
@@ -25,7 +25,7 @@ from informer.testing._apiserver.lists import read_version, snapshot
 from informer.testing._cluster import FakeCluster
 from informer.testing._virtual import now as loop_now
 
-Signal: TypeAlias = BaseException | Bookmark | Withheld | None
+type Signal = BaseException | Bookmark | Withheld | None
 """What a test can send to an open watch: an exception to raise, an event to deliver, or None to end it cleanly."""
 
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Self
 
 from attrs import frozen
 
@@ -55,7 +55,7 @@ class SubresourceCall:
     request: RecordedRequest
 
 
-SubresourceHandler: TypeAlias = Callable[[SubresourceCall], Awaitable[tuple[int, Any]]]
+type SubresourceHandler = Callable[[SubresourceCall], Awaitable[tuple[int, Any]]]
 """An async function that handles a `SubresourceCall`.
 
 It returns the HTTP status code and the response body, or raises `StatusError` to reject the request.

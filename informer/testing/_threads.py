@@ -10,12 +10,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from informer._core.loop_thread import LoopThread
-
-Method = TypeVar("Method", bound=Callable[..., Any])
-AsyncMethod = TypeVar("AsyncMethod", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def other_thread(cluster: Any) -> LoopThread[Any] | None:
@@ -24,7 +21,7 @@ def other_thread(cluster: Any) -> LoopThread[Any] | None:
     return None if thread is None or thread.is_current else thread
 
 
-def in_serving_thread(method: Method) -> Method:
+def in_serving_thread[Method: Callable[..., Any]](method: Method) -> Method:
     """Run a plain method in the serving thread, while the caller waits for its result."""
 
     @wraps(method)
@@ -37,7 +34,7 @@ def in_serving_thread(method: Method) -> Method:
     return cast("Method", call)
 
 
-def on_serving_loop(method: AsyncMethod) -> AsyncMethod:
+def on_serving_loop[AsyncMethod: Callable[..., Coroutine[Any, Any, Any]]](method: AsyncMethod) -> AsyncMethod:
     """Run a coroutine method on the loop of the serving thread, so that any other event loop can await it."""
 
     @wraps(method)

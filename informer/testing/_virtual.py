@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field, frozen
 
@@ -23,7 +23,6 @@ from informer._core.timers import VirtualTime
 if TYPE_CHECKING:
     from _typeshed import FileDescriptorLike
 
-T = TypeVar("T")
 
 START: Final = 1000.0
 """The initial `loop.time()` of a virtual loop. It is not zero, to expose code that mistakes 0.0 for "not set"."""
@@ -88,7 +87,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop, VirtualTime):
         finally:
             self._jobs -= 1
 
-    def run_in_executor(  # type: ignore[override]  # typeshed spells the same signature with TypeVarTuple
+    def run_in_executor[T](  # type: ignore[override]  # typeshed spells the same signature with TypeVarTuple
         self, executor: concurrent.futures.Executor | None, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
         """Run a function in an executor, and return a future for its result.
@@ -209,7 +208,7 @@ def _waiting(loop: asyncio.AbstractEventLoop) -> str:
     return "Pending tasks:\n" + "\n".join(lines) if lines else "No task is pending."
 
 
-def run(coro: Coroutine[Any, Any, T], *, debug: bool | None = None) -> T:
+def run[T](coro: Coroutine[Any, Any, T], *, debug: bool | None = None) -> T:
     """Run a coroutine on a new `VirtualTimeLoop`. This is the virtual-time replacement for `asyncio.run`.
 
     Afterwards, remaining tasks are cancelled, async generators are closed and the default executor is shut down.

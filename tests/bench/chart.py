@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 from xml.sax.saxutils import escape
 
 from tests.bench.report import delay, shortfall
 
-Bar: TypeAlias = tuple[str, float, Literal["ours", "peer"], str]
+type Bar = tuple[str, float, Literal["ours", "peer"], str]
 
 _WIDTH, _LABELS, _LINE = 760, 190, 24
 _HEAD = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" role="img" aria-labelledby="t" \

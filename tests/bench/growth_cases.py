@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -43,8 +43,8 @@ from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, website
 from tests.sending import request
 from tests.support import WIDGETS
 
-Meter: TypeAlias = AbstractContextManager[object]
-Job: TypeAlias = Callable[[int, Meter], Awaitable[None]]
+type Meter = AbstractContextManager[object]
+type Job = Callable[[int, Meter], Awaitable[None]]
 
 INVALID = {"timeout": "1"}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from itertools import repeat
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import pytest
 
@@ -34,7 +34,7 @@ from tests.cache.reflecting import (
 
 # ---------------------------------------------------------------------- the table
 
-Row: TypeAlias = tuple[str, list[Any], list[tuple[float, str]], list[str]]
+type Row = tuple[str, list[Any], list[tuple[float, str]], list[str]]
 ROWS: list[Row] = [
     # ------------------------------------------------------------------ first LIST and clean ends
     ("first LIST, then WATCH", [START], [FIRST, (0, "WATCH '10'")], ["all 10: a"]),

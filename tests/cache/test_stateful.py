@@ -9,7 +9,7 @@ import asyncio
 import json
 import os
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from attrs import define, field
@@ -35,8 +35,6 @@ from informer._core.objects import same_content
 from informer._core.quarantined import content_of
 from informer.testing import End, FakeApiServer, VirtualTimeLoop
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
-
-T = TypeVar("T")
 
 NAMES = st.sampled_from(["a", "b", "c", "d"])
 SPACES = st.sampled_from(["n1", "n2"])
@@ -88,7 +86,7 @@ class Histories(RuleBasedStateMachine):
         self.leave = asyncio.Event()
         self.holder: asyncio.Task[None] | None = None
 
-    def do(self, work: Coroutine[Any, Any, T]) -> T:
+    def do[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self.runner.run(work)
 
     @initialize(

@@ -14,7 +14,7 @@ KEYS = {"shop/a"}
 def every_check() -> list[checks.Check]:
     return [
         *(make("spec.a") for make in (checks.duration, checks.quantity, checks.int_or_string, checks.timestamp)),
-        *(checks.of_type("spec.a", name, allow=["Never"]) for name in get_args(TypeName)),
+        *(checks.of_type("spec.a", name, allow=["Never"]) for name in get_args(TypeName.__value__)),
         checks.timestamp("spec.a", go_type="MicroTime"),
         checks.known_bad(KEYS),
         checks.schema(crd(SPEC_SCHEMA)),

@@ -8,7 +8,7 @@ import json
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer import (
     Added,
@@ -92,9 +92,9 @@ class Silence:
 
 SILENCE = Silence()
 
-Step: TypeAlias = Event[KubeObject] | BaseException | float | Silence
-ListAnswer: TypeAlias = Page[KubeObject] | BaseException | Callable[[], Awaitable[Page[KubeObject]]]
-WatchAnswer: TypeAlias = BaseException | Sequence[Step]
+type Step = Event[KubeObject] | BaseException | float | Silence
+type ListAnswer = Page[KubeObject] | BaseException | Callable[[], Awaitable[Page[KubeObject]]]
+type WatchAnswer = BaseException | Sequence[Step]
 
 
 class Scripted:

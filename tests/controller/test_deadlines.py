@@ -201,7 +201,7 @@ async def pass_over(deadlines: list[Deadline], rng: random.Random, floor: float 
             if rng.random() < 0.1:
                 raise OSError
             report(wanted[node])
-    return soonest(*map(Deadline.clamp, deadlines, wanted)) if floor is None else results.requeue
+    return soonest(*map(Deadline.clamp, deadlines, wanted, strict=True)) if floor is None else results.requeue
 
 
 @pytest.mark.parametrize("seed", range(100))

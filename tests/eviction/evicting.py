@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 from attrs import define, field, frozen
 
@@ -72,7 +72,7 @@ GONE = status(404, 'pods "web-0" not found', reason="NotFound", details={"name":
 BLOCKED = Refusal(RefusalKind.BUDGET, "needs 2 healthy pods and has 2", "web", None, 429)
 EXPIRED = Deadline.since(datetime.now(UTC), 0, zero="expired", clock=Clock())
 
-Answer: TypeAlias = Response | BaseException | Callable[[], Any]
+type Answer = Response | BaseException | Callable[[], Any]
 
 
 @define(eq=False)

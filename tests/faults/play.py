@@ -15,7 +15,7 @@ import weakref
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 from unittest import mock
 
 from attrs import Factory, define, field, frozen
@@ -42,10 +42,10 @@ from informer.testing.faults import Exchange, Fault, Proceed
 from tests.logs import keeping
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
 
-Flavour: TypeAlias = Literal["good", "bad", "broken", "nameless", "lost"]
+type Flavour = Literal["good", "bad", "broken", "nameless", "lost"]
 """`bad`: a check refuses it. `broken`: its bytes are no JSON. `nameless`: it has no key. `lost`: nor a version, so that no watch
 gets past it, and only a list that is newer does."""
-Expiry: TypeAlias = Literal["http", "stream", "silent", "400"]
+type Expiry = Literal["http", "stream", "silent", "400"]
 """What a watch from a version that is too old gets: 410, 410 inside 200, an empty answer (kubernetes#104171), or 400."""
 
 NAMESPACE = "default"

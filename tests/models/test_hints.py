@@ -60,7 +60,7 @@ class Row(msgspec.Struct, array_like=True):
 
 
 @attrs.frozen
-class Box(Generic[T]):
+class Box(Generic[T]):  # noqa: UP046 - users still write this form
     it: T
 
 

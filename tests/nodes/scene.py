@@ -10,7 +10,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import pytest
 import yaml
@@ -27,7 +27,6 @@ KILLED = 137
 PROGRAMS = {"kubectl": ["kubectl"], "kube-informer": [sys.executable, "-m", "informer"]}
 
 Object = dict[str, Any]
-T = TypeVar("T")
 
 
 class Outcome(NamedTuple):
@@ -38,7 +37,7 @@ class Outcome(NamedTuple):
     stderr: str
 
 
-async def eventually(ask: Callable[[], Awaitable[T]]) -> T:
+async def eventually[T](ask: Callable[[], Awaitable[T]]) -> T:
     """Poll a function until it returns a true value, and return that value."""
     async with asyncio.timeout(GIVE_UP_SECONDS):
         while not (value := await ask()):  # noqa: ASYNC110 - the other side is another process

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from attrs import define, field
 
@@ -26,7 +26,7 @@ from informer._core.timers import EARLY
 _RECHECK_SECONDS: Final = 1.0
 """While a node waits behind another node, the queue is checked this often to see whether the other node has stalled."""
 
-_Candidate: TypeAlias = tuple[str, PodState]
+type _Candidate = tuple[str, PodState]
 """A pod, preceded by the name of its node."""
 
 

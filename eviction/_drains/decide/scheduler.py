@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Iterable
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from eviction._decide.budget import Budget, BudgetKey, unprotected
 from eviction._decide.fields import read
@@ -35,7 +35,7 @@ from eviction._metrics import EvictionMetrics
 from informer._core.changes import Added, Change, Updated
 from informer._core.timers import EARLY
 
-PodGroups: TypeAlias = dict[BudgetKey | None, list[PodState]]
+type PodGroups = dict[BudgetKey | None, list[PodState]]
 """The evictable pods of a node, grouped by the PDB at which they queue. Pods that do not queue are under None."""
 
 _RECREATION_SECONDS: Final = 5.0

@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from attrs import define
@@ -34,8 +34,6 @@ from informer._core.tasks import TaskGroup
 from informer._listerwatcher import timeouts
 from informer._listerwatcher.paging import pages
 from informer._listerwatcher.protocol import Item, ListOptions, OnItem, Page, Withheld
-
-T = TypeVar("T")
 
 REQUESTS_AT_ONCE: Final = 20
 """How many reads of nodes and evictions a drain sends concurrently."""
@@ -102,7 +100,7 @@ async def _node_request(client: Client, method: str, name: str, **more: Any) -> 
     return await _request(client, method, NODES, None, require_node_name(name), Node, **more)
 
 
-async def _request(
+async def _request[T](
     client: Client, method: str, resource: Resource, namespace: str | None, name: str, kind: type[T], **more: Any
 ) -> tuple[T, float]:
     """Send a request for one object. Return the decoded response, and the API server's time as a Unix timestamp."""
@@ -240,7 +238,7 @@ def _is_rejection(error: ApiError) -> bool:
     return 300 <= error.status < 500
 
 
-async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def run_all[T](calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run coroutines concurrently and return their results.
 
     The first exception cancels the other coroutines, and is raised directly instead of inside an ExceptionGroup.

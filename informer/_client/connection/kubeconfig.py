@@ -15,7 +15,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from attrs import frozen
@@ -158,8 +158,6 @@ _TOP_LEVEL_KEYS = frozenset(
     {"apiVersion", "kind", "clusters", "users", "contexts", "current-context", "preferences", "extensions"}
 )
 _Kind = Literal["cluster", "user", "context"]
-_E = TypeVar("_E", bound=Entry)
-_F = TypeVar("_F", bound=Fields)
 
 
 @frozen
@@ -239,7 +237,7 @@ class Kubeconfig:
         """Return the user with this name, or None."""
         return self._find("user", name, User)
 
-    def _find(self, kind: _Kind, name: str, form: type[_E]) -> _E | None:
+    def _find[E: Entry](self, kind: _Kind, name: str, form: type[E]) -> E | None:
         for path, file in self.files.items():
             where = f"{kind} {name} in {_source(path)}"
             found = [content for one, content in file.entries(kind) if one == name]
@@ -366,7 +364,7 @@ def _normalize(value: Any, key: str = "") -> Any:
     return str(value) if key in TEXT_KEYS and type(value) is int else value
 
 
-def _convert(content: Any, form: type[_F], where: str) -> _F:
+def _convert[F: Fields](content: Any, form: type[F], where: str) -> F:
     try:
         return msgspec.convert(content, form, strict=False)  # Lax mode accepts a quoted "true".
     except (msgspec.ValidationError, ValueError) as error:

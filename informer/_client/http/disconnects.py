@@ -9,9 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 @contextmanager
@@ -45,7 +43,7 @@ def reported(response: Any) -> Iterator[None]:
                 closed.set_result(None)
 
 
-async def read(reading: Awaitable[T]) -> T:
+async def read[T](reading: Awaitable[T]) -> T:
     """Await a read of a body, with the errors of `closed_as_broken`."""
     try:
         return await reading

@@ -5,12 +5,10 @@ from __future__ import annotations
 import sys
 import traceback
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def without_credentials(call: Callable[[], Awaitable[T]]) -> T:
+async def without_credentials[T](call: Callable[[], Awaitable[T]]) -> T:
     """Await a call that handles credentials, and strip the call's frames from any exception that it raises."""
     outer = sys.exception()
     try:

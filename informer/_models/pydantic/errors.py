@@ -8,7 +8,7 @@ the locations together.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from informer._codec import fields
 from informer._core.problems import Path, Problem
@@ -17,7 +17,7 @@ from informer._models.expected import MISSING, UNSPECIFIED
 from informer._models.pydantic.nodes import Node
 from informer._models.spelling import missing_field
 
-ErrorDetails: TypeAlias = Mapping[str, Any]
+type ErrorDetails = Mapping[str, Any]
 """One entry of `ValidationError.errors()`."""
 
 _WRONG_TYPE = ("_type", "int_parsing", "float_parsing", "bool_parsing", "none_required")

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib import import_module
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._codec.json_equality import canonical_json
 from informer._models.list_items import pair_items
 
-Write: TypeAlias = Callable[[Any], Any]
+type Write = Callable[[Any], Any]
 """Serializes a value as if it were at a certain position of an instance."""
 
 

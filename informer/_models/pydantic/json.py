@@ -137,7 +137,7 @@ def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> An
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
         if not (_may_reorder(cls) and seems_reordered([*value], written)):
-            return [*map(reveal, value, written)]
+            return [*map(reveal, value, written, strict=True)]
     elif is_same_size and isinstance(value, Mapping):
         # An entry whose key JSON mode has turned into a string is paired by position.
         pairs = zip(written, value.values(), strict=True)
@@ -206,7 +206,7 @@ class _Annotator:
                 return [self.annotate(item, one, None) for item, one in zip(value, written, strict=True)]
             case Sequence(), list() if write and not isinstance(value, str | bytes):
                 annotate = partial(self.annotate, write=lambda item: write([item])[0])
-                return [*map(annotate, sources(value, written, write), written)]
+                return [*map(annotate, sources(value, written, write), written, strict=True)]
             case timedelta(), str() if written.startswith(("P", "-P")):  # ISO 8601
                 return UnreadableByGo(written) if self.is_read and not isinstance(value, Duration) else value
             case datetime(), str() if value.utcoffset() is None and written == value.isoformat():

@@ -10,12 +10,12 @@ import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from importlib import import_module
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from informer._core.problems import Path
 from informer._models.pydantic.types import OWN_TYPE
 
-Schema: TypeAlias = Mapping[str, Any]
+type Schema = Mapping[str, Any]
 
 _USER_DATA = {"default", "metadata", "expected", "config"}  # entries whose content may look like a schema but is none
 _FIELD_LISTS = {"model-fields", "dataclass-args", "typed-dict"}

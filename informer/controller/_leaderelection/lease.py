@@ -8,7 +8,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._client.http import pool
 from informer._client.http.single_request import request
@@ -19,7 +19,7 @@ from informer._core.portable_timeout import portable
 from informer._core.resource import Resource
 from informer.controller._leaderelection.clock import LeaseClock
 
-Record: TypeAlias = Mapping[str, Any]
+type Record = Mapping[str, Any]
 """The `spec` of a Lease, with its holder, its duration, and the times of acquisition and renewal."""
 
 _LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
@@ -16,9 +16,7 @@ from informer.controller._writes.observed_state import ObservedState
 from informer.controller._writes.record.history import History
 from informer.controller._writes.send.results import ObjectId, object_id
 
-T = TypeVar("T")
-
-_Undo: TypeAlias = Callable[[], Awaitable[None]]
+type _Undo = Callable[[], Awaitable[None]]
 
 
 class Calls:
@@ -36,7 +34,7 @@ class Calls:
         self._locks: defaultdict[ObjectId, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._conflict_times: defaultdict[ObjectId, list[float]] = defaultdict(list)
 
-    async def run(
+    async def run[T](
         self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], *, undo: _Undo | None = None
     ) -> T:
         """Run a call that writes one object, and run `undo` if the call fails.
@@ -87,7 +85,7 @@ class Calls:
         if not task.cancelled():
             task.exception()  # a cancelled reconcile never retrieves the exception, and asyncio would log that
 
-    async def _run_in_order(
+    async def _run_in_order[T](
         self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], undo: _Undo | None
     ) -> T:
         """Wait for earlier calls to the same object, so that the last call wins. The time limit includes this wait."""
@@ -102,7 +100,7 @@ class Calls:
                     await undo()
                 raise
 
-    async def _run_until(
+    async def _run_until[T](
         self, deadline: float, resource: Resource, key: str, call: Callable[[], Awaitable[T]], earlier_conflicts: int
     ) -> T:
         """Run a call, and repeat it after a Retry-After that fits before the deadline.

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._codec.raw_json import decode_json
 from informer._core.errors import ContentNotKeptError
@@ -21,11 +21,11 @@ from informer._core.problems import path_text
 from informer._core.quarantined import QuarantinedObject
 from informer._core.quoting import MASK, may_quote_key
 
-Path: TypeAlias = tuple[str | int, ...]
+type Path = tuple[str | int, ...]
 """The field names and list indexes that lead to a value in an object."""
-FieldPath: TypeAlias = tuple[str, ...]
+type FieldPath = tuple[str, ...]
 """The steps that lead to a field in `fieldsV1`."""
-Entry: TypeAlias = dict[str, Any]
+type Entry = dict[str, Any]
 """One item of `metadata.managedFields`."""
 
 _MAX_NAME_BYTES = 128
@@ -173,7 +173,7 @@ class StepLookup:
         return value is not None
 
 
-_Positions: TypeAlias = dict[Hashable, list[int]]
+type _Positions = dict[Hashable, list[int]]
 
 
 class ListIndex:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import Factory, define, field, frozen
 
@@ -26,8 +26,6 @@ from informer.controller._writes.record.history import History
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.send.results import LastWrite, Write
 from informer.controller._writes.send.writer import Writer, decode_response
-
-T = TypeVar("T")
 
 # The finalizers through which `kubectl delete --cascade=orphan|foreground` instructs the garbage collector.
 ORPHAN = "orphan"
@@ -166,7 +164,7 @@ class ReconcileWriter:
         self.add_write(resource, response, is_whole_object=request.subresource != "scale", is_noop=is_noop)
         return response
 
-    async def send(self, resource: Resource, key: str, request: Request, decode: Callable[[bytes], T]) -> T:
+    async def send[T](self, resource: Resource, key: str, request: Request, decode: Callable[[bytes], T]) -> T:
         """Send a request and decode its response. If its outcome is unknown, stop trusting the cached object."""
         try:
             return decode_response(resource, key, await self.writer.send(resource, key, request), decode)

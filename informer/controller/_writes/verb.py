@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from attrs import Factory, define
 
@@ -35,7 +35,7 @@ from informer.controller._writes.record.history import WriteId, WriteRecord
 from informer.controller._writes.record.hot_loops import FieldChanges, LoopEvidence
 from informer.controller._writes.send.request import Request
 
-Base: TypeAlias = KubeObject | QuarantinedObject
+type Base = KubeObject | QuarantinedObject
 """The state that a write is planned against. Only the object being finalized can be a quarantined one."""
 
 

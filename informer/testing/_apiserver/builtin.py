@@ -6,14 +6,14 @@ import base64
 import re
 from collections.abc import Callable, Iterable, Mapping, Set
 from datetime import UTC, datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from attrs import evolve, frozen
 
 from informer._core.resource import Resource, built_in_kind
 from informer.testing._apiserver.metadata_rules import DNS_LABEL, PATH_SEGMENT, SERVICE_NAME, SUBDOMAIN, Syntax
 
-Object: TypeAlias = dict[str, Any]
+type Object = dict[str, Any]
 
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 _MICRO_TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d\d:\d\d)")

@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from email.utils import format_datetime
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn
 
 from aiohttp import web
 from attrs import Factory, define
@@ -27,8 +27,8 @@ _GZIP_ABOVE: Final = 128 * 1024
 _CHUNKED_ABOVE: Final = 2048
 _PRETTY_AGENTS: Final = ("curl", "Wget", "Mozilla/5.0")
 
-Send: TypeAlias = Callable[[bytes], Awaitable[None]]
-Filter: TypeAlias = Callable[[bytes, Send], Awaitable[None]]
+type Send = Callable[[bytes], Awaitable[None]]
+type Filter = Callable[[bytes, Send], Awaitable[None]]
 """Receives each piece of a response body together with a `send` function, and decides what to send."""
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import bisect
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from attrs import Factory, define, field, frozen
 
-Key: TypeAlias = tuple[str, str]
+type Key = tuple[str, str]
 """Namespace (empty when cluster-scoped) and name."""
 
 

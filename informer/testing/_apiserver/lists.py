@@ -6,7 +6,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from attrs import frozen
 
@@ -18,7 +18,7 @@ from informer.testing._apiserver.history import History, Key, Stored
 from informer.testing._apiserver.objects import Served
 from informer.testing._apiserver.requests import RecordedRequest
 
-Selection: TypeAlias = Callable[[Stored], bool]
+type Selection = Callable[[Stored], bool]
 
 _VERSION: Final = re.compile(r"[0-9]{1,19}")
 _MATCHES: Final = ("Exact", "NotOlderThan")

@@ -12,15 +12,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from attrs import define, evolve, field, frozen
 
 from informer._codec.json_equality import json_equal
 from informer.testing._apiserver.encoding import copy, encode
 
-Path: TypeAlias = tuple[str, ...]
-Object: TypeAlias = dict[str, Any]
+type Path = tuple[str, ...]
+type Object = dict[str, Any]
 
 BEFORE_FIRST_APPLY: Final = "before-first-apply"
 

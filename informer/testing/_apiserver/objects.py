@@ -11,7 +11,7 @@ import re
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import UTC, datetime
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from attrs import Factory, define, field, frozen
 
@@ -27,9 +27,9 @@ from informer.testing._apiserver.initial_status import initial_status
 from informer.testing._apiserver.managed_fields import BEFORE_FIRST_APPLY, Conflict, Manager, Ownership
 from informer.testing._apiserver.requests import RecordedRequest
 
-Object: TypeAlias = dict[str, Any]
-Propagation: TypeAlias = Literal["Foreground", "Background", "Orphan"]
-Validator: TypeAlias = Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]]
+type Object = dict[str, Any]
+type Propagation = Literal["Foreground", "Background", "Orphan"]
+type Validator = Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]]
 """Validates an object before it is stored, and yields a (field path, message) pair for each problem."""
 
 _EMPTY: Final[tuple[Any, ...]] = ("", [], {}, None)

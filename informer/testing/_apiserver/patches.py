@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from informer._codec.json_patch import PatchError, json_patch
 from informer.testing._apiserver.api_errors import StatusError
 
-Patch: TypeAlias = Mapping[str, Any] | list[dict[str, Any]]
+type Patch = Mapping[str, Any] | list[dict[str, Any]]
 """A dict is a merge patch, a list a JSON patch."""
 
 _DIRECTIVES: Final = ("$patch", "$retainKeys", "$deleteFromPrimitiveList/", "$setElementOrder/")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias, get_args
+from typing import Any, get_args
 
 from attrs import define
 
@@ -20,7 +20,7 @@ from informer.testing._apiserver.patches import Patch, without_directives
 from informer.testing._apiserver.requests import RecordedRequest
 from informer.testing._apiserver.unknown_fields import FieldValidation
 
-_Write: TypeAlias = Callable[[RecordedRequest, Served, FieldValidation], tuple[int, bytes]]
+type _Write = Callable[[RecordedRequest, Served, FieldValidation], tuple[int, bytes]]
 
 _PATCHES = ("application/json-patch+json", "application/merge-patch+json")
 _STRATEGIC = "application/strategic-merge-patch+json"
@@ -278,7 +278,7 @@ def _propagation(options: Mapping[str, Any]) -> Propagation | None:
             text = f'"{policy}": orphanDependents and deletionPropagation cannot be both set'
             raise api_errors.invalid_option("delete", "propagationPolicy", "Invalid value", text)
         return "Orphan" if orphan else "Background"
-    if policy not in (None, *get_args(Propagation)):
+    if policy not in (None, *get_args(Propagation.__value__)):
         text = f'"{policy}": supported values: "Foreground", "Background", "Orphan", "nil"'
         raise api_errors.invalid_option("delete", "propagationPolicy", "Unsupported value", text)
     return policy

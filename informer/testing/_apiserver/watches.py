@@ -7,7 +7,7 @@ import math
 import random
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from attrs import Factory, define, field
 
@@ -19,7 +19,7 @@ from informer.testing._apiserver.lists import Selection, read_version, selection
 from informer.testing._apiserver.objects import Served
 from informer.testing._apiserver.requests import RecordedRequest
 
-StreamingLists: TypeAlias = Literal["marked", "unmarked", "refused"]
+type StreamingLists = Literal["marked", "unmarked", "refused"]
 
 
 @define(eq=False)

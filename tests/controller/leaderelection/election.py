@@ -15,7 +15,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 from unittest import mock
 
 from attrs import Factory, define, field, frozen
@@ -24,7 +24,7 @@ from informer.controller import LeaderElector, Leadership, NotLeaderError
 from informer.controller._leaderelection import elector as leaderelection
 from tests.support import Content
 
-Kind: TypeAlias = Literal[
+type Kind = Literal[
     "silence", "lost answers", "slow answers", "late requests", "errors", "pause", "block", "kill", "deaf", "end"
 ]
 

@@ -20,7 +20,7 @@ def schedule(seed: int) -> tuple[list[float], list[Trouble]]:
     """Two or three candidates, whose clocks differ by up to an eighth, and what happens to them in five minutes."""
     rng = random.Random(seed)
     rates = [round(rng.uniform(0.94, 1.06), 3) for _ in range(rng.choice([2, 3]))]
-    kinds = rng.sample(get_args(Kind), rng.randint(1, 4))  # a few kinds, more often: they meet
+    kinds = rng.sample(get_args(Kind.__value__), rng.randint(1, 4))  # a few kinds, more often: they meet
     troubles = [
         Trouble(
             rng.choice(kinds),

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import cached_property, partial
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from attrs import define, field
 
@@ -44,7 +44,7 @@ from informer.controller._writes.send.writer import Writer
 
 _SET_BY_SERVER = ("uid", "resourceVersion", "creationTimestamp", "generation")
 
-StatusMode: TypeAlias = Literal["merge", "replace"]
+type StatusMode = Literal["merge", "replace"]
 
 
 class ReconciledModel(NamedTuple):

@@ -14,7 +14,7 @@ from datetime import date, datetime, timedelta
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from itertools import repeat
 from pathlib import PurePath
-from typing import Any, ClassVar, Protocol, TypeAlias
+from typing import Any, ClassVar, Protocol
 
 import attrs
 import msgspec
@@ -45,7 +45,7 @@ class _PydanticModel(Protocol):
     def model_dump(self) -> Any: ...
 
 
-Body: TypeAlias = Mapping[str, Any] | _ClientObject | attrs.AttrsInstance | _Dataclass | msgspec.Struct | _PydanticModel
+type Body = Mapping[str, Any] | _ClientObject | attrs.AttrsInstance | _Dataclass | msgspec.Struct | _PydanticModel
 
 _TIMEDELTA = "a timedelta, whose JSON form (PT600S) Go cannot read. To fix it, write informer.Duration.of(…)"
 _NO_ZONE = "a datetime without a time zone, which Go cannot read. To fix it, add one: datetime.now(UTC)"

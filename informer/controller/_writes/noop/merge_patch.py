@@ -32,7 +32,7 @@ def is_copy(stored: Any, patch: Any) -> bool:
     if isinstance(patch, dict) and isinstance(stored, dict | None):
         return all(is_copy((stored or {}).get(name), value) for name, value in patch.items())
     if isinstance(patch, list) and isinstance(stored, list | None):
-        return len(patch) == len(stored or ()) and all(map(is_copy, stored or (), patch))
+        return len(patch) == len(stored or ()) and all(map(is_copy, stored or (), patch, strict=True))
     if isinstance(patch, str) and isinstance(stored, str):
         return stored in (patch, patch.replace("+00:00", "Z"))
     return same_json(patch, stored)

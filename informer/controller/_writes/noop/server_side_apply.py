@@ -10,13 +10,13 @@ There are two independent proofs:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.objects import KubeObject
 from informer.controller._writes.managed_fields import ListIndex, applied_fields, entries
 
-Fingerprint: TypeAlias = tuple[int, ...]
+type Fingerprint = tuple[int, ...]
 
 
 def fingerprint(obj: KubeObject, manager: str) -> Fingerprint | None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._core.arguments import describe_argument
 from informer._core.errors import ApiError
@@ -23,7 +23,7 @@ from informer.controller._failures import DeletedError
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 
-Reference: TypeAlias = Mapping[str, Any]
+type Reference = Mapping[str, Any]
 """One item of `metadata.ownerReferences`."""
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._codec.raw_json import decode_json
@@ -31,9 +31,9 @@ from informer.controller._writes.noop.merge_patch import is_noop
 from informer.controller._writes.own_changes import OwnChange
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 
-Replaced: TypeAlias = Mapping[Path, Any]
+type Replaced = Mapping[Path, Any]
 """The new value of each field that a patch replaces as a whole. None stands for a removed field."""
-_Items: TypeAlias = Counter[bytes]
+type _Items = Counter[bytes]
 """The items of a list, as canonical JSON."""
 
 _WITHOUT_CALLERS_LISTS = {("metadata", "labels"), ("metadata", "annotations"), ("metadata", "managedFields")}

@@ -12,7 +12,7 @@ import asyncio
 import math
 from collections.abc import Callable, Mapping
 from itertools import chain
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 from attrs import Factory, define
@@ -37,7 +37,7 @@ _WARN_AT_REPEATS = 5
 _MAX_OWNERS = 1000
 _MAX_UNCONFIRMED_CREATES = 1000
 
-WriteId: TypeAlias = tuple[Resource, str, str | int | None]
+type WriteId = tuple[Resource, str, str | int | None]
 """Identifies a write across reconciles: the resource, the key, and a part that separates writes to the same object.
 
 That part is the field manager for an apply, None for a delete, and the digest of the body for other verbs.

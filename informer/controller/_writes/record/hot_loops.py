@@ -8,7 +8,7 @@ different field each time is making progress.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 from attrs import Factory, define, frozen
 
@@ -23,7 +23,7 @@ _COMPARE_FROM = 10
 """The first reconcile of a series whose writes are compared. Shorter series are normal and should cost no CPU time."""
 _SHOWN_FIELDS = 3
 
-ChangedField: TypeAlias = tuple[Resource, str, Path]
+type ChangedField = tuple[Resource, str, Path]
 """The resource and key of an object, and the path of a field in it."""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from attrs import frozen
 
@@ -10,7 +10,7 @@ from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer._core.versions import is_older
 
-ObjectId: TypeAlias = tuple[str, str, str]
+type ObjectId = tuple[str, str, str]
 """The API group, plural and key of an object. It has no API version, because all versions show the same object."""
 
 

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal
 from weakref import WeakValueDictionary
 
 from attrs import Factory, frozen
@@ -37,12 +37,11 @@ from informer.controller._writes.send.results import LastWrite, ObjectId, object
 
 _log = logging.getLogger("informer.controller")
 
-T = TypeVar("T")
 
 _MAX_UNSEEN = 10_000
 """The most entries in `Writer.unseen`."""
 
-Outcome: TypeAlias = Literal["sent", "skipped", "refused"]
+type Outcome = Literal["sent", "skipped", "refused"]
 
 
 @frozen(eq=False)
@@ -231,7 +230,7 @@ def _path(resource: Resource, key: str, request: Request) -> str:
     return f"{path}/{request.subresource}" if request.subresource else path
 
 
-def decode_response(resource: Resource, key: str, response: bytes, decode: Callable[[bytes], T]) -> T:
+def decode_response[T](resource: Resource, key: str, response: bytes, decode: Callable[[bytes], T]) -> T:
     """Decode the body of a 2xx response.
 
     Raises:

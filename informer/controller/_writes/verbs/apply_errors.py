@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
@@ -19,7 +19,7 @@ from informer.controller._writes.migration.field_migration import with_first_app
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.verbs.apply_spec import ApplySpec
 
-_FieldPattern: TypeAlias = tuple[str, ...]
+type _FieldPattern = tuple[str, ...]
 """The field names that lead to a field, with `_ANY_ITEM` in place of each list index."""
 _ANY_ITEM = "[]"
 
