@@ -57,7 +57,6 @@ from eviction._metrics import EvictionMetrics, default_metrics
 from informer._core.changes import Change, Quarantined, Removed
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
-from informer._core.portable_timeout import portable
 from informer._core.timers import EARLY
 from informer._informers.factory import InformerFactory, setup_of
 
@@ -512,7 +511,7 @@ class Drainer:
         with suppress(TimeoutError):
             # A step that begins after the deadline reads without a time limit, because the node may have been drained
             # in time.
-            async with portable(asyncio.timeout(deadline.remaining() or None)):
+            async with asyncio.timeout(deadline.remaining() or None):
                 await run_all(watch.start() for watch in self._watches)
                 if self._next_read_at(reader) <= self._now() + EARLY:
                     return await self._read(reader, deadline, volume_wait)

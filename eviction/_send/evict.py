@@ -410,8 +410,6 @@ class _Attempt:
         """Send one eviction for each pod. Cancel the requests that are still unfinished when the deadline expires."""
         import asyncio  # noqa: PLC0415 - keeps `import eviction` cheap
 
-        from eviction._send import request  # noqa: PLC0415 - likewise
-
         results: dict[PodRef, EvictResult] = {}
         slots = asyncio.Semaphore(self.concurrency)
         clock = asyncio.get_running_loop().time
@@ -434,7 +432,7 @@ class _Attempt:
                     self.metrics.attempted(kind, clock() - began)
 
         try:
-            async with request.time_limit(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - the start order of the tasks does not matter
+            async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - the start order of the tasks does not matter
                 for position, pod in enumerate(pods):
                     group.create_task(one(pod, is_queued=position >= self.concurrency))
         except TimeoutError:

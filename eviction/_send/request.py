@@ -6,7 +6,6 @@ import asyncio
 import json
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 from urllib.parse import quote
 from weakref import WeakKeyDictionary
@@ -23,7 +22,6 @@ from informer._client.http.redirects import RedirectedError
 from informer._client.http.single_request import Reply, exchange
 from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError
-from informer._core.portable_timeout import portable
 
 _log = logging.getLogger("eviction.drain")
 
@@ -39,14 +37,6 @@ def client_of(api: object) -> Transport:
         return find_api_client(api, instead="eviction.blocking.drain")
     except TypeError as error:
         raise TypeError(f"cannot evict with this client: {error}") from None
-
-
-def time_limit(seconds: float | None) -> AbstractAsyncContextManager[asyncio.Timeout, None]:
-    """Return a timeout for evictions, which also works while a cancelled task cleans up.
-
-    `evict_node` gets its timeout from here, because its own module must not import `informer`.
-    """
-    return portable(asyncio.timeout(seconds))
 
 
 async def post_eviction(
@@ -118,7 +108,7 @@ async def look_up(api: Transport, pod: PodRef, limit: float, *, on_forbidden: Ca
     """
     path, query = _path(pod).rpartition("/")[0], {"fieldSelector": f"metadata.name={pod.name}"}
     try:
-        async with time_limit(limit):
+        async with asyncio.timeout(limit):
             reply = await exchange(api, "GET", path, timeout=limit, query=query)
         if reply.status == 403:
             on_forbidden()
@@ -157,7 +147,7 @@ def _read(reply: Reply) -> Answer:
 
 async def _refusal_of(send: Callable[[], Awaitable[Answer]], limit: float) -> Refusal | None:
     try:
-        async with time_limit(limit):
+        async with asyncio.timeout(limit):
             answer = await send()
     except TimeoutError:
         return Refusal(RefusalKind.TRANSIENT, f"no answer within {limit:g} s: the pod may or may not be on its way out")

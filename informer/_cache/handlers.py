@@ -34,7 +34,6 @@ from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.daemon_threads import DaemonThread
 from informer._core.errors import ErrorLog, InformerError, SyncError
 from informer._core.functions import require_takes
-from informer._core.portable_timeout import portable
 from informer._core.quarantined import QuarantinedObject
 from informer._core.seconds import as_optional_seconds
 from informer._listerwatcher.protocol import Withheld
@@ -204,7 +203,7 @@ class Handler[T]:
             raise InformerError(f"handler {self.name} cannot wait for its own sync: that comes after this call")
         timeout = as_optional_seconds(timeout, "timeout")
         try:
-            async with portable(asyncio.timeout(timeout)):
+            async with asyncio.timeout(timeout):
                 await self._sync_known.wait()
         except TimeoutError:
             raise SyncError(

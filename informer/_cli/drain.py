@@ -35,7 +35,6 @@ from informer._cli.render import count
 from informer._cli.target import cluster_name
 from informer._client.connection import open_sender
 from informer._core.errors import ApiError, is_gone
-from informer._core.portable_timeout import portable
 
 _TERMINATED: Final = 128 + signal.SIGTERM
 _LAST_LOOK_SECONDS: Final = 3.0
@@ -235,7 +234,7 @@ async def _what_stays_cordoned(
     """
     found: dict[str, Node | None] = {}
     with suppress(TimeoutError):
-        async with portable(asyncio.timeout(_LAST_LOOK_SECONDS)):
+        async with asyncio.timeout(_LAST_LOOK_SECONDS):
             await _read_nodes(client, nodes, found)
     unknown = set(nodes) - found.keys()
     cordoned = {name for name, node in found.items() if node is not None and node.spec.unschedulable}

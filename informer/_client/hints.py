@@ -18,7 +18,6 @@ from attrs import define, field, frozen
 from informer._client.discovery import Discovery, Kind
 from informer._client.http.transport import Transport
 from informer._core.errors import ApiError
-from informer._core.portable_timeout import portable
 from informer._core.problems import excerpt
 from informer._core.resource import Resource
 
@@ -70,7 +69,7 @@ def similar_plural(plural: str, served: Iterable[str]) -> str | None:
 
 async def _find_hint(api: Transport, resource: Resource) -> _Hint:
     with suppress(ApiError, TimeoutError):
-        async with portable(asyncio.timeout(_DISCOVERY_SECONDS)):
+        async with asyncio.timeout(_DISCOVERY_SECONDS):
             if hint := await _from_discovery(Discovery(api), resource):
                 return hint
     return _from_built_in_kinds(resource) or _general_advice(resource)

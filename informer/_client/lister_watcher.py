@@ -30,7 +30,6 @@ from informer._core.arguments import require_number
 from informer._core.errors import ApiError
 from informer._core.hidden_variables import hiding_variables
 from informer._core.objects import KubeObject
-from informer._core.portable_timeout import portable
 from informer._core.resource import Resource, require_resource
 from informer._listerwatcher import activity, timeouts
 from informer._listerwatcher.protocol import Event, Items, ListOptions, OnItem, Page, WatchOptions
@@ -310,7 +309,7 @@ class ApiListerWatcher:
         try:
             if self._on_unauthorized is not None:
                 # Without a timeout, a credential plugin that hangs would freeze the cache.
-                async with portable(asyncio.timeout(credentials.REFRESH_SECONDS)):
+                async with asyncio.timeout(credentials.REFRESH_SECONDS):
                     await self._on_unauthorized()
             else:
                 await self._api.renew_credentials(refused)

@@ -16,7 +16,6 @@ from informer._cache.misses import Misses
 from informer._core.arguments import describe_argument
 from informer._core.errors import ApiError, InformerError, SyncError
 from informer._core.functions import is_asynchronous
-from informer._core.portable_timeout import portable
 from informer._core.tasks import QuietTask
 from informer._core.versions import is_decimal
 from informer._health.status import ConnectionStatus
@@ -69,7 +68,7 @@ async def for_sync[T](scope: Scope[T], timeout: float | None) -> None:
     assert connection is not None
     refused = _count_refusals(connection, _REFUSALS if timeout is not None else _REFUSALS | {404})
     try:
-        async with portable(asyncio.timeout(timeout)):
+        async with asyncio.timeout(timeout):
             await cache.wait(lambda: cache.readable or cache.ended or (refused() and not cache.synced))
     except TimeoutError:
         # On a busy event loop, the sync can complete after the timeout has fired, but before this task resumes.
@@ -130,7 +129,7 @@ async def for_version[T](scope: Scope[T], resource_version: str, timeout: float 
         )
     wanted = int(resource_version)
     try:
-        async with portable(asyncio.timeout(timeout)):
+        async with asyncio.timeout(timeout):
             await scope.cache.wait_for_version(wanted)
     except TimeoutError:
         here = f"{scope.name} is at version {scope.cache.version or 'none'}"
@@ -175,7 +174,7 @@ async def for_object[T](
         return found or cache.ended
 
     try:
-        async with portable(asyncio.timeout(timeout)) as timer:
+        async with asyncio.timeout(timeout) as timer:
             await cache.wait(reached, key=key)
     except TimeoutError:
         if not timer.expired():  # the predicate raised this error

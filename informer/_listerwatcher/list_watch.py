@@ -13,7 +13,6 @@ from informer._core._aio import TimeSlice
 from informer._core.errors import ApiError, StreamBrokenError
 from informer._core.functions import is_asynchronous, require_takes
 from informer._core.objects import KubeObject
-from informer._core.portable_timeout import portable
 from informer._core.problems import excerpt
 from informer._core.resource import Resource, require_resource
 from informer._listerwatcher.plain_objects import PlainObjects, UnidentifiableError, version_in
@@ -262,7 +261,7 @@ async def _wait_until[T](deadline: float, call: Awaitable[T], overdue: str) -> T
     """Await a call. At the deadline, cancel it and raise a `TimeoutError` with the message `overdue`."""
     timeout = asyncio.timeout_at(deadline)
     try:
-        async with portable(timeout):
+        async with timeout:
             result = await call
     except TimeoutError:
         if not timeout.expired():  # the call itself raised the error

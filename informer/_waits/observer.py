@@ -16,7 +16,7 @@ import asyncio
 import json
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AsyncExitStack
 from typing import Any
 
 from attrs import frozen
@@ -29,7 +29,6 @@ from informer._core import logs
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import ApiError, SyncError
 from informer._core.objects import KubeObject, is_recreated, make_key
-from informer._core.portable_timeout import portable
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource, built_in_kind, require_resource
 from informer._core.selectors import name_selector
@@ -309,8 +308,8 @@ async def _next_change(changes: AsyncIterator[Change[KubeObject]], when: float) 
         return None
 
 
-def _until(when: float) -> AbstractAsyncContextManager[asyncio.Timeout, None]:
-    return portable(asyncio.timeout_at(None if when == math.inf else when))
+def _until(when: float) -> asyncio.Timeout:
+    return asyncio.timeout_at(None if when == math.inf else when)
 
 
 def _now() -> float:

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Iterable
 from prometheus_client import CollectorRegistry
 
 from informer._core.arguments import wrong_type
-from informer._core.portable_timeout import portable
 from informer._core.resource import Resource
 from informer._core.tasks import create_task
 from informer._informers.options import InformerOptions
@@ -149,7 +148,7 @@ class FakeDeployment:
         for manager in self.managers:
             await manager.stop()
         try:
-            async with portable(asyncio.timeout(_PATIENCE)) as limit:
+            async with asyncio.timeout(_PATIENCE) as limit:
                 await asyncio.gather(*self._replicas)
         except TimeoutError:
             if not limit.expired():

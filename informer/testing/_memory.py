@@ -14,7 +14,6 @@ from attrs import Factory, define, frozen
 
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject, make_key
-from informer._core.portable_timeout import portable
 from informer._core.resource import Resource, require_namespace
 from informer._core.selectors import compile_field_selector, compile_label_selector, optional_selector
 from informer._listerwatcher.protocol import Bookmark, Deleted, Event, Item, ListOptions, Page, WatchOptions, Withheld
@@ -303,7 +302,7 @@ class FakeListerWatcher:
                 yield Bookmark(str(watch.position))
             if not served.table.since(watch.position) and not watch.signals:
                 try:
-                    async with portable(asyncio.timeout_at(min(end, next_bookmark))):
+                    async with asyncio.timeout_at(min(end, next_bookmark)):
                         await watch.changed.wait()
                 except TimeoutError:
                     pass

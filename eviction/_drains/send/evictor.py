@@ -34,7 +34,6 @@ from eviction._families import PartOfKey
 from eviction._metrics import EvictionMetrics
 from eviction._send.evict import Outcome
 from informer._core.errors import ApiError
-from informer._core.portable_timeout import portable
 from informer._core.timers import EARLY
 
 _RETRIES_PER_SECOND: Final = 50
@@ -96,7 +95,7 @@ class Evictor:
         if keys:
             tried: set[PodState] = set()
             with suppress(TimeoutError):
-                async with portable(asyncio.timeout(deadline.remaining())):
+                async with asyncio.timeout(deadline.remaining()):
                     await run_all(self._evict_group(state, key, tried) for key in keys)
             decisions = self._decide_all(state)
         elif decisions and self._metrics is not None:

@@ -31,7 +31,6 @@ from eviction._drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction._drains.send import requests
 from eviction._drains.send.volumes import NodeVolumes
 from informer._core.errors import ApiError, is_gone
-from informer._core.portable_timeout import portable
 from informer._core.timers import EARLY
 
 _log = logging.getLogger("eviction.drain")
@@ -262,7 +261,7 @@ class NodeReader:
         self.attached = self.attached or tuple(sorted(volume.name for volume in node.status.volumes_attached or ()))
         self.volume_problem = "volumes not checked: no answer"
         try:
-            async with portable(asyncio.timeout(timeout_seconds)):
+            async with asyncio.timeout(timeout_seconds):
                 found = await self.volumes.attached(node, self.state)
         except ApiError as error:
             self.volume_problem = f"volumes not checked: {error}"

@@ -28,7 +28,6 @@ from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
-from informer._core.portable_timeout import portable
 from informer._core.resource import Resource
 from informer._core.tasks import TaskGroup
 from informer._listerwatcher import timeouts
@@ -170,7 +169,7 @@ async def _pages(
     all_pages = pages(source, ListOptions(), on_item)
     while True:
         try:
-            async with portable(asyncio.timeout(limit)):
+            async with asyncio.timeout(limit):
                 page = await anext(all_pages, None)
         except TimeoutError:
             raise ApiError(f"list {source.resource}: no answer within {limit:g} s", reason="Timeout") from None

@@ -23,7 +23,6 @@ import msgspec
 from informer._client.connection.kubeconfig import Cluster, Fields, Plugin, User
 from informer._client.connection.tls import read_authority
 from informer._codec import kube_yaml
-from informer._core.portable_timeout import portable
 
 SECONDS = 60.0
 """The number of seconds that a plugin may take."""
@@ -70,7 +69,7 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
         command = os.path.join(os.curdir, user.resolve(command))  # noqa: PTH118 - pathlib drops the dot
     seconds = SECONDS_AT_A_TERMINAL if os.isatty(0) or os.isatty(2) else SECONDS
     try:
-        async with portable(asyncio.timeout(seconds)):
+        async with asyncio.timeout(seconds):
             code, output = await _run([command, *(arg or "" for arg in plugin.args)], variables, interactive)
     except TimeoutError:
         raise user.error(f"{what} gave no answer within {seconds:g} s; run it by hand to see why") from None

@@ -15,7 +15,6 @@ from informer._client.connection.kubeconfig import Cluster, User
 from informer._client.connection.route import find_server
 from informer._client.connection.tls import Pem, read_pem
 from informer._client.connection.tokens import basic, bearer
-from informer._core.portable_timeout import portable
 
 
 @frozen
@@ -125,7 +124,7 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
     }
 
     async def load() -> None:
-        async with portable(asyncio.timeout(exec_plugin.SECONDS)):
+        async with asyncio.timeout(exec_plugin.SECONDS):
             await config.load_kube_config_from_dict(content, "-", client_configuration=settings)
 
     def load_on_policy_loop() -> None:

@@ -18,7 +18,6 @@ from informer._client.connection.tokens import basic
 from informer._client.http import redirects
 from informer._client.http.body import READ_AHEAD
 from informer._client.http.streaming import transport_of
-from informer._core.portable_timeout import portable
 
 
 class Source(Protocol):
@@ -103,7 +102,7 @@ class Session:
             del headers["authorization"]
         timeout = options.get("timeout")
         seconds = getattr(timeout, "total", timeout)
-        async with portable(asyncio.timeout(seconds)) if seconds else nullcontext():
+        async with asyncio.timeout(seconds) if seconds else nullcontext():
             attempts = await login.renew_if_due()
             sent, trusted = login.credentials, login.ssl_context
             try:

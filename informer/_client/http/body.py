@@ -13,7 +13,6 @@ from informer._client.http.batching import Batching
 from informer._client.http.limited import LimitedBody
 from informer._client.http.streaming import transport_of
 from informer._core.errors import ApiError, ItemTooLargeError
-from informer._core.portable_timeout import portable
 from informer._listerwatcher import timeouts
 
 PAGE_BYTES = 256 << 20
@@ -80,7 +79,7 @@ class Body:
                     # start and then send quickly.
                     writing = self._waited - self._waited_at_first
                     self._batching.collect_list(writing * (self._expected / self.size - 1))
-                async with portable(asyncio.timeout(self._seconds - self._waited)):
+                async with asyncio.timeout(self._seconds - self._waited):
                     chunk = await self._limited.read(_BATCH)
                 self._waited += self._clock() - began
         except Exception:
@@ -188,7 +187,7 @@ class Lines:
         """
         body = bytearray(b"\n".join((line, self.fragment)))
         try:
-            async with portable(asyncio.timeout(timeouts.ERROR_BODY)):
+            async with asyncio.timeout(timeouts.ERROR_BODY):
                 with errors_as_api_error(self._what, 0):
                     await LimitedBody(self._response, max(0, ERROR_BYTES - len(body))).read_into(body)
         except TimeoutError, ApiError:

@@ -14,7 +14,6 @@ from informer._client.http import api_errors, credentials, disconnects
 from informer._client.http.limited import LimitedBody
 from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError
-from informer._core.portable_timeout import portable
 from informer._listerwatcher import timeouts
 
 _log = logging.getLogger("informer.api")
@@ -98,7 +97,7 @@ async def exchange(
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
 
     async def send() -> Reply:
-        async with nullcontext() if timeout is None else portable(asyncio.timeout(timeout)):
+        async with nullcontext() if timeout is None else asyncio.timeout(timeout):
             response = await api.send(
                 method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
             )
@@ -110,7 +109,7 @@ async def exchange(
         return reply
     if on_unauthorized is not None:
         try:
-            async with portable(asyncio.timeout(credentials.REFRESH_SECONDS)):
+            async with asyncio.timeout(credentials.REFRESH_SECONDS):
                 await on_unauthorized()
         except Exception:  # noqa: BLE001 - the caller's function
             _log.exception("%s %s: on_unauthorized failed", method, path)

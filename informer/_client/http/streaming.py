@@ -17,7 +17,6 @@ from informer._client.http.api_errors import ERROR_BYTES, errors_as_api_error, s
 from informer._client.http.limited import LimitedBody
 from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError, ApiError
-from informer._core.portable_timeout import portable
 from informer._listerwatcher import timeouts
 
 
@@ -49,7 +48,7 @@ async def get(
     headers = {"Accept": "application/json", **headers}
     async with AsyncExitStack() as stack:
         with errors_as_api_error(what, first_byte):
-            async with portable(asyncio.timeout(first_byte)):
+            async with asyncio.timeout(first_byte):
                 await stack.enter_async_context(pool.room_for(api, watch="watch" in query))
                 response = await api.send("GET", path, query=query, headers=headers, timeout=limits)
         stack.callback(_finish, response)
@@ -100,7 +99,7 @@ async def _read_some(response: Any) -> bytes:
 
     body = bytearray()
     try:
-        async with portable(asyncio.timeout(timeouts.ERROR_BODY)):
+        async with asyncio.timeout(timeouts.ERROR_BODY):
             await LimitedBody(response, ERROR_BYTES).read_into(body)
     except TimeoutError, OSError, aiohttp.ClientError, AnswerTooLargeError:
         pass

@@ -35,7 +35,6 @@ from informer._client.http.transport import CallsApi
 from informer._core import logs
 from informer._core.arguments import require_string
 from informer._core.errors import ApiError, InformerError
-from informer._core.portable_timeout import portable
 from informer._core.resource import require_namespace
 from informer._core.seconds import as_seconds
 from informer._core.tasks import TaskGroup, create_task
@@ -271,7 +270,7 @@ class LeaderElector:
         )
         renewals = create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
         try:
-            async with portable(leadership.timeout):
+            async with leadership.timeout:
                 leadership.renewed(sent_at)
                 yield leadership
         except Exception as error:

@@ -15,7 +15,6 @@ from informer._client.http.single_request import request
 from informer._client.http.transport import Transport
 from informer._core import logs
 from informer._core.errors import ApiError, is_gone
-from informer._core.portable_timeout import portable
 from informer._core.resource import Resource
 from informer.controller._leaderelection.clock import LeaseClock
 
@@ -128,7 +127,7 @@ class Lease:
         clock, reason = asyncio.get_running_loop().time, "no answer"
         end = clock() + self._release_timeout
         try:
-            async with portable(asyncio.timeout_at(end)):
+            async with asyncio.timeout_at(end):
                 while self._written:
                     try:
                         if await self._release():

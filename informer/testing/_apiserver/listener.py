@@ -14,7 +14,6 @@ from aiohttp import web
 from attrs import Factory, define
 
 from informer._core.arguments import wrong_type
-from informer._core.portable_timeout import portable
 from informer.testing._apiserver.api_errors import StatusError
 from informer.testing._apiserver.exchange import Ended, Exchange
 from informer.testing._apiserver.requests import RecordedRequest
@@ -145,7 +144,7 @@ class Site:
         changed = asyncio.Event()  # not shared, because an event is bound to one loop and the server is not
         self._waiters.add(changed)
         try:
-            async with portable(asyncio.timeout(timeout)):
+            async with asyncio.timeout(timeout):
                 while not condition():
                     changed.clear()
                     with suppress(TimeoutError):
