@@ -24,7 +24,8 @@ from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
 from informer._core.quarantined import QuarantinedObject, summarize_safely
 from informer._core.quoting import MASK
 from informer._core.resource import Resource
-from informer._degraded.quarantine import Quarantine, QuarantineChange, Transition
+from informer._degraded.quarantine import Quarantine
+from informer._degraded.transitions import QuarantineChange, Transition
 from informer.controller._writes.event_delivery import Delivery, Series
 
 UNREADABLE = "Unreadable"
