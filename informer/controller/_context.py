@@ -629,7 +629,7 @@ class Context:
             )
             return await _write(Apply(self._reconcile, spec))
 
-    async def get_or_create(self, resource: Resource, body: Body, /) -> KubeObject:
+    async def get_or_create(self, resource: Resource, body: Body, /, *, owned: bool = True) -> KubeObject:
         """Return an existing object unchanged, or create it if it does not exist.
 
         Use this for an object that must be created only once, such as a Secret with a generated password. The object
@@ -638,7 +638,9 @@ class Context:
         Args:
             resource: The resource of the object.
             body: The object to create, including `metadata.name`. The namespace defaults to that of the object being
-                reconciled. If the body has `metadata.ownerReferences`, those are used instead of the default owner.
+                reconciled.
+            owned: Give a new object an owner reference that makes the object being reconciled the controller, so that
+                Kubernetes deletes both together. If the body has `metadata.ownerReferences`, those are used instead.
 
         Returns:
             The existing object, whoever created it, or the new object.
@@ -647,14 +649,14 @@ class Context:
             ApiError: The server rejected the write or did not respond in time. The status is 409 if the owner was
                 deleted.
             NotLeaderError: This process has lost the Lease, or may have lost it.
-            ValueError: The name or namespace is missing, the owner is in another namespace, or the object was created
-                for another parent, with which it would be deleted.
+            ValueError: The name or namespace is missing, the owner is in another namespace, or the object should be
+                owned but was created for another parent, with which it would be deleted.
             RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
                 is about to be garbage collected.
         """
         with hiding_variables(resource):
             require_resource(resource)
-            return await _write(GetOrCreate(self._reconcile, resource, body))
+            return await _write(GetOrCreate(self._reconcile, resource, body, owned=owned))
 
     async def create(self, resource: Resource, body: Body, /, *, owned: bool = True) -> KubeObject:
         """Create a new object, with a fixed name or with a name generated from `metadata.generateName`.
@@ -728,16 +730,20 @@ class Context:
                 it defaults to the uid of that object, even if a cache already has another client's replacement.
             resource_version: Unless this is empty, delete the object only if it has not changed since this version.
                 Your own writes count as changes, even those to the status.
-            foreign: What to do with someone else's object. True deletes it. False leaves it and logs that at INFO,
-                which suits a cleanup. By default the call raises ValueError, unless you pass `uid` or this reconcile
-                has got the object from a listing, such as a lister's `list` or `by_index`.
+            foreign: What to do with someone else's object. True deletes it. False leaves it, which suits the cleanup
+                of an object that the operator itself creates. In a finalizer, that causes a warning and the Event
+                `NotDeleted`. By default the call raises ValueError, unless you pass `uid` or this reconcile has got
+                the object from a listing, such as a lister's `list` or `by_index`.
 
         Raises:
             ApiError: The server rejected the request or did not respond in time. The status is 409 if the object no
                 longer has the given `resource_version`. A 404 from a proxy or for a resource that is not served is
                 raised too, because the object may exist nevertheless.
             NotLeaderError: This process has lost the Lease, or may have lost it.
-            ValueError: The name or namespace is missing, or the object is someone else's.
+            ValueError: The name or namespace is missing, or the object is someone else's. Even with `foreign=False`,
+                it is raised for a claim without an owner that Kubernetes has created for a StatefulSet, because its
+                volume would leak. There is no error for an object that a person has annotated with
+                `kube-informer/handed-over-to=nobody` to keep it.
             RetryError: The object belongs to another object with the name of the one being reconciled.
         """
         with hiding_variables(resource):

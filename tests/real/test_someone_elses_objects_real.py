@@ -33,7 +33,8 @@ CALLS = {
     "create-empty": lambda context: context.create(CONFIG_MAPS, NAME_ONLY, owned=False),
     "once": lambda context: context.get_or_create(CONFIG_MAPS, config_map()),
     "once-empty": lambda context: context.get_or_create(CONFIG_MAPS, NAME_ONLY),
-    "once-unowned": lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])),
+    "once-unowned": lambda context: context.get_or_create(CONFIG_MAPS, config_map(), owned=False),
+    "once-bare": lambda context: context.get_or_create(CONFIG_MAPS, NAME_ONLY, owned=False),
     "create-unowned": lambda context: context.create(CONFIG_MAPS, config_map(), owned=False),
     "delete": lambda context: context.delete(CONFIG_MAPS, "c"),
     "tidy": lambda context: context.delete(CONFIG_MAPS, "c", foreign=False),
@@ -55,6 +56,7 @@ STORIES = {
     "once-empty name user delete": None,
     "create-empty user delete": None,
     "once-unowned user delete": None,
+    "once-bare user delete": None,
     "create-unowned user delete": None,
     "name user tidy delete": None,
 }

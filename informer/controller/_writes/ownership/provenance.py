@@ -93,15 +93,25 @@ def has_lasting_evidence(reconcile: ReconcileWriter, resource: Resource, obj: Ku
     return owns_marker(obj, *contributors(reconcile, obj))
 
 
-def _may_be_only_tagged(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
-    """Return whether our apply may be that of a controller which has reconciled and labelled another client's object."""
+def stays_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
+    """Return whether an object is ours whatever another client adds to it, even content beside our labels."""
+    return has_lasting_evidence(reconcile, resource, obj) and not _has_applied_only_tags(reconcile, resource, obj)
+
+
+def _has_applied_only_tags(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
+    """Return whether our apply to an object of a reconciled kind has labels or annotations, and no other evidence."""
     name = reconcile.writer.name
     if not reconcile.writer.reconciles(resource) or owns_marker(obj, name):
         return False
-    if any(path[:2] not in _TAGS for path in applied_paths(obj, name)):
+    return name in applied_fields(obj) and all(path[:2] in _TAGS for path in applied_paths(obj, name))
+
+
+def _may_be_only_tagged(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
+    """Return whether our apply may be that of a controller which has reconciled and labelled another client's object."""
+    if not _has_applied_only_tags(reconcile, resource, obj):
         return False
     # An object of an earlier release may lack the marker, and a person's annotation must not make it someone else's.
-    ours = {name, *contributors(reconcile, obj)}
+    ours = {reconcile.writer.name, *contributors(reconcile, obj)}
     theirs = (entry for entry in entries(obj) if entry.get("manager") not in ours and not entry.get("subresource"))
     return any(path[0] != "f:metadata" or path == _NAMESPACE_NAME for entry in theirs for path in fields_of(entry))
 
@@ -217,6 +227,11 @@ def hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeO
     if obj.namespace:
         words += ["-n", obj.namespace]
     return shlex.join([*words, "--overwrite", f"{_HAND_OVER_ANNOTATION}={_hand_over_value(reconcile, obj)}"])
+
+
+def is_handed_over_to_nobody(obj: KubeObject) -> bool:
+    """Return whether a person has decided that an object stays, although a cleanup names it."""
+    return obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == "nobody"
 
 
 def _hand_over_value(reconcile: ReconcileWriter, obj: KubeObject) -> str:

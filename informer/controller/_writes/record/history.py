@@ -122,6 +122,7 @@ class History:
         saved_owners: The annotation in which `deferred_owners` was last saved. None until it has been read.
         collection_deadlines: For the uid of each dependent of the reconciled object's deleted predecessor, the time
             from which it causes a warning, or infinity once it has. See `ownership/adoption.py`.
+        left_uids: The objects that a finalizer's delete has left with a warning, because they are someone else's.
         new_creates: The creates of the running reconcile.
         unseen_creates: The creates of earlier reconciles that a cache lacked when the running reconcile began.
     """
@@ -135,6 +136,7 @@ class History:
     deferred_owners: dict[WriteId, DeferredOwner] = Factory(dict)
     saved_owners: str | None = None
     collection_deadlines: dict[str, float] = Factory(dict)
+    left_uids: set[str] = Factory(set)
     new_creates: list[Write] = Factory(list)
     unseen_creates: list[Write] = Factory(list)
     _owners: dict[tuple[str, str], None] = Factory(dict)  # an ordered set of (object's uid, owner's uid)
@@ -153,7 +155,7 @@ class History:
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to remember, so that the runner can discard this history."""
-        if self._earlier or self._owners or self._unconfirmed_creates or self._retried_stage:
+        if self._earlier or self._owners or self._unconfirmed_creates or self._retried_stage or self.left_uids:
             return False
         if (
             self.collection_deadlines or self.unseen_creates

@@ -2,12 +2,16 @@
 
 A name alone does not show that the caller means the object that has it. Unless the caller has chosen the object
 (`_is_chosen`), `detect_noop` therefore checks whose it is, and the uid precondition ties the DELETE to that object.
-It also leaves an object whose parent a listing has omitted (see `ownership/omitted_parents.py`).
+If another client's write could change the answer, the resourceVersion is a precondition too, and `recover` repeats the
+check after a conflict. `detect_noop` also leaves an object whose parent a listing has omitted (see
+`ownership/omitted_parents.py`).
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import random
 from typing import Any
 
 from informer._codec import raw_json
@@ -16,7 +20,8 @@ from informer._core.errors import ApiError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._failures import Refusal
-from informer.controller._writes.ownership import adoption, omitted_parents
+from informer.controller._writes.managed_fields import managers_of
+from informer.controller._writes.ownership import adoption, omitted_parents, provenance
 from informer.controller._writes.reconcile_writer import ORPHAN, ReconcileWriter
 from informer.controller._writes.record.fights import WriteFight
 from informer.controller._writes.record.history import WriteId, WriteRecord
@@ -26,8 +31,13 @@ from informer.controller._writes.verb import Attempt, Verb, is_another_object
 
 _log = logging.getLogger("informer.controller")
 
+_NOT_OURS = "belongs to someone else"
 _READ_REJECTED = {400, 403, 405, 422}
 """The statuses with which RBAC, admission or an aggregated API server rejects one way of reading an object."""
+_CONTROLLER_MANAGERS = {"kube-controller-manager", "k3s", "kubelite"}
+"""The field manager of Kubernetes' controllers is the name of their executable, which differs in K3s and MicroK8s."""
+_PAUSE_STEP_SECONDS = 0.1
+"""After a conflict, a delete pauses for a random time of up to this long per earlier attempt."""
 
 
 class Delete(Verb):
@@ -86,7 +96,7 @@ class Delete(Verb):
         if self._is_chosen():
             return None
         known = attempt.before
-        if known and known.uid == self._uid and not await adoption.is_foreign(self.reconcile, self.resource, known):
+        if known and await self._needs_no_read(known):
             return None
 
         live = await self._read()  # a cache may be stale, and may have stripped the evidence that the object is ours
@@ -94,19 +104,69 @@ class Delete(Verb):
             self._note_absence()
             return self._stub("")
         self._uid = live.uid
-        if not await adoption.is_foreign(self.reconcile, self.resource, live):
-            attempt.base = attempt.before = live
-            return None
-        if self._foreign is False or self._listed_uid:  # in the second case, the listed object has been replaced
-            text = "controller %s: %s does not delete %s %s, which belongs to someone else"
-            extra = {"controller": self.reconcile.controller, "key": self.reconcile.key}
-            _log.info(text, self.reconcile.controller, self.reconcile.key, self.resource, self.key, extra=extra)
+        if await adoption.is_foreign(self.reconcile, self.resource, live):
+            await self._require_leavable(live)
+            self._report_leaving(live)
             return self._stub("")
-        await adoption.require_no_earlier_owner(self.reconcile, self.resource, live)
-        raise Refusal(self.resource, self.key, "belongs to someone else").error(
-            f"{self.resource} {self.key} belongs to someone else, so it is not deleted."
-            " Pass foreign=False to leave such an object without an error, or foreign=True to delete it"
-        )
+        attempt.base = attempt.before = live
+        attempt.has_precondition = not self._stays_ours(live)
+        return None
+
+    async def _needs_no_read(self, known: KubeObject) -> bool:
+        """Return whether a state proves that the object is ours, although that state may be stale."""
+        if known.uid != self._uid or not self._stays_ours(known):
+            return False
+        return not await adoption.is_foreign(self.reconcile, self.resource, known)
+
+    def _stays_ours(self, obj: KubeObject) -> bool:
+        """Return whether an object that is ours would still be ours after another client has added a field."""
+        if any(owner.uid == self.reconcile.uid for owner in obj.metadata.owner_references):
+            return True
+        return provenance.stays_own(self.reconcile, self.resource, obj)
+
+    async def _require_leavable(self, obj: KubeObject) -> None:
+        """Raise unless the call may succeed without deleting an object that is someone else's."""
+        if self._listed_uid:
+            return  # the object that the caller has listed is gone, and this one has replaced it
+        if provenance.is_handed_over_to_nobody(obj):
+            return
+        if _is_retained_claim(self.resource, obj):
+            # Leaving it could leak a volume of the operator's own StatefulSet, and deleting it could destroy a user's.
+            raise Refusal(self.resource, self.key, "was created for a StatefulSet and has no owner").error(
+                f"{self.resource} {self.key} is not deleted, because Kubernetes has created it for a StatefulSet, and"
+                " it does not show whose it is. Set the StatefulSet's persistentVolumeClaimRetentionPolicy instead of"
+                " deleting its claims, or pass foreign=True if the name can only be yours. To keep this claim, end the"
+                " following command with =nobody instead. To have it deleted,"
+                f" run: {provenance.hand_over_command(self.reconcile, self.resource, obj)}"
+            )
+        if self._foreign is None:
+            await adoption.require_no_earlier_owner(self.reconcile, self.resource, obj)
+            raise Refusal(self.resource, self.key, _NOT_OURS).error(
+                f"{self.resource} {self.key} belongs to someone else, so it is not deleted. If you mean an object that"
+                " this operator creates, pass foreign=False to leave any other without an error. To delete the object"
+                " whoever has created it, pass foreign=True"
+            )
+
+    def _report_leaving(self, obj: KubeObject) -> None:
+        """Log that someone else's object stays. If it may leak, warn once, in the log and with an Event."""
+        reconcile = self.reconcile
+        should_warn = self._may_leak(obj) and obj.uid not in reconcile.history.left_uids
+        level = logging.WARNING if should_warn else logging.INFO
+        text = "controller %s: %s does not delete %s %s, which belongs to someone else"
+        extra = {"controller": reconcile.controller, "key": reconcile.key}
+        _log.log(level, text, reconcile.controller, reconcile.key, self.resource, self.key, extra=extra)
+        if should_warn and reconcile.reconciled:
+            reconcile.history.left_uids.add(obj.uid)
+            subject = reconcile.reconciled
+            cause = Refusal(self.resource, self.key, _NOT_OURS).event_text(reconcile.namespace)
+            message = f"{cause}, so it is not deleted"
+            reconcile.writer.events.record(subject.resource, subject.object, "NotDeleted", message, warning=True)
+
+    def _may_leak(self, obj: KubeObject) -> bool:
+        """Return whether this was the last chance to delete an object, and nobody has decided what becomes of it."""
+        if not self.reconcile.finalizing or self._listed_uid:
+            return False
+        return obj.metadata.deletion_timestamp is None and not provenance.is_handed_over_to_nobody(obj)
 
     def _is_chosen(self) -> bool:
         """Return whether the caller means the object with `_uid`, whoever it belongs to."""
@@ -143,8 +203,9 @@ class Delete(Verb):
         options: dict[str, Any] = {**attempt.body, "propagationPolicy": "Orphan" if is_orphaning else "Background"}
         if self._uid:
             options["preconditions"] = {"uid": self._uid}
-        if self._version:
-            options.setdefault("preconditions", {})["resourceVersion"] = self._version
+        checked_version = attempt.base.resource_version if attempt.base and attempt.has_precondition else ""
+        if version := self._version or checked_version:
+            options.setdefault("preconditions", {})["resourceVersion"] = version
         return Request("delete", "DELETE", options)
 
     async def send(self, request: Request) -> KubeObject | None:
@@ -162,6 +223,12 @@ class Delete(Verb):
         uid = self._uid or details.get("uid", "")
         self.reconcile.add_deletion(self.resource, self.key, uid, details.get("resourceVersion", ""))
         return self._stub(uid)
+
+    async def recover(self, attempt: Attempt, error: ApiError) -> None:
+        """Check again whose the object is if it has changed since the check. The call's time limit ends the retries."""
+        if self._version or not attempt.has_precondition or not _is_version_mismatch(error):
+            raise error
+        await asyncio.sleep(random.uniform(0, _PAUSE_STEP_SECONDS * attempt.retries))
 
     def _note_absence(self) -> None:
         """Keep later writes from being skipped on the evidence of a cache that still has the object."""
@@ -187,9 +254,24 @@ def _object_or_status(response: bytes) -> dict[str, Any]:
     return found
 
 
+def _is_retained_claim(resource: Resource, obj: KubeObject) -> bool:
+    """Return whether an object is a claim that Kubernetes has created for a StatefulSet, and will never delete."""
+    if (resource.group, resource.plural) != ("", "persistentvolumeclaims"):
+        return False
+    if obj.metadata.owner_references or obj.metadata.deletion_timestamp:
+        return False
+    # Kubernetes also writes a user's claim when it binds a volume, but only the creator sets the access modes.
+    return not _CONTROLLER_MANAGERS.isdisjoint(managers_of(obj, ("spec", "accessModes")))
+
+
+def _is_version_mismatch(error: ApiError) -> bool:
+    """Return whether the resourceVersion precondition failed."""
+    return error.status == 409 and "ResourceVersion in " in error.message
+
+
 def _is_uid_mismatch(error: ApiError) -> bool:
     """Return whether the uid precondition failed, which means that the object was deleted and its name reused."""
     # The server checks the uid first. Its message about the version has the object's name, which may contain "UID".
-    if "ResourceVersion in " in error.message:
+    if _is_version_mismatch(error):
         return False
     return error.status == 409 and "UID" in error.message and "precondition" in error.message

@@ -19,8 +19,8 @@ from informer.controller._writes.verbs.apply_spec import ApplySpec
 class GetOrCreate(Apply):
     """One call of `Context.get_or_create`."""
 
-    def __init__(self, reconcile: ReconcileWriter, resource: Resource, body: Body) -> None:
-        spec = ApplySpec.of(reconcile, resource, body)
+    def __init__(self, reconcile: ReconcileWriter, resource: Resource, body: Body, *, owned: bool) -> None:
+        spec = ApplySpec.of(reconcile, resource, body, owned=owned)
         # The digest is constant because a body with a generated password differs each time, yet is the same write.
         super().__init__(reconcile, evolve(spec, manager=creator_name(reconcile), preconditions={}, digest=0))
 
