@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from functools import partial
+
+
+def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return the signature of a user's callable, whose annotations may name imports under TYPE_CHECKING."""
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
 
 
 def require_takes(function: Callable[..., object] | None, count: int, what: str) -> None:
@@ -21,7 +27,7 @@ def require_takes(function: Callable[..., object] | None, count: int, what: str)
             " if you wrote a call such as f(), pass f without the parentheses"
         )
     try:
-        signature = inspect.signature(function)
+        signature = signature_of(function)
     except ValueError, TypeError:  # Some built-in functions have no signature.
         return
     try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import cast
 
@@ -10,6 +9,7 @@ from attrs import Factory, define, evolve
 
 from informer._core._aio import TimeSlice
 from informer._core.errors import ApiError
+from informer._core.functions import signature_of
 from informer._listerwatcher import activity
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, OnItem, Page, Withheld
 
@@ -27,7 +27,7 @@ async def list_each[T](source: ListerWatcher[T], options: ListOptions, on_item: 
     fetch: Callable[..., Awaitable[Page[T]]] = source.list
     # Pass `on_item` only if the method declares that parameter. A wrapper that merely forwards `**kwargs` expects to
     # find the items in the returned page.
-    streams = "on_item" in inspect.signature(fetch, follow_wrapped=False).parameters
+    streams = "on_item" in signature_of(fetch, follow_wrapped=False).parameters
     page = await (fetch(options, on_item=on_item) if streams else fetch(options))
     if isinstance(cast("object", page), dict | list):
         raise TypeError(

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import annotationlib
 import dataclasses
-import inspect
 import re
 import sys
 import typing
@@ -22,6 +21,7 @@ from typing import Any, Literal, Optional, TypeGuard
 import attrs
 import msgspec
 
+from informer._core.functions import signature_of
 from informer._models import declarations
 from informer._models.declarations import UnenforcedError
 from informer._models.quantity_fields import QuantityText, quantity_keys
@@ -113,7 +113,7 @@ def describe(cls: type, local_classes: Mapping[str, type]) -> Description:
     attributes = list_attributes(cls, local_classes)
     _refuse_stray_attributes(cls)
     try:  # fails for a required InitVar, or for a custom `__init__` with other arguments
-        inspect.signature(cls).bind(**{attribute.argument: None for attribute in attributes})
+        signature_of(cls).bind(**{attribute.argument: None for attribute in attributes})
     except TypeError as error:
         raise TypeError(
             f"{cls.__name__} cannot be used as a model, because its constructor must accept exactly its attributes as"
@@ -133,7 +133,7 @@ def camel(name: str) -> str:
 
 def resolve(hint: Any, scope: Mapping[str, Any]) -> Any:
     """Evaluate the quoted names in a hint."""
-    # `get_type_hints` is the only public way to do this in every supported Python, and it needs an annotated object.
+    # `get_type_hints` is the only public way to do this for nested names too, and it needs an annotated object.
     holder = type("Holder", (), {"__annotations__": {"it": hint}})
     return typing.get_type_hints(holder, {}, dict(scope), include_extras=True)["it"]
 
@@ -318,7 +318,7 @@ def _converter_input(converter: Any, hint: Any) -> tuple[Any, Callable[[Any], ob
     """Return the type to read for an attrs attribute, and its converter if that needs trial calls (`converters`)."""
     function = getattr(converter, "converter", converter)  # unwraps an `attrs.Converter`
     try:
-        first_parameter = next(iter(inspect.signature(function).parameters))
+        first_parameter = next(iter(signature_of(function).parameters))
         annotated = typing.get_type_hints(function)[first_parameter]
     except Exception:  # noqa: BLE001 - no converter, no signature, no annotation, or one that cannot be resolved
         return hint, function if _should_be_tried(converter, function) else None

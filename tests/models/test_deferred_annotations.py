@@ -1,0 +1,98 @@
+"""Models in a module without `from __future__ import annotations`, whose annotations Python evaluates on demand."""
+
+import dataclasses
+from typing import TYPE_CHECKING, Annotated, ClassVar, NotRequired, TypedDict
+
+import attrs
+import msgspec
+import pytest
+
+from informer._models.reader import Reader
+from tests.models.reading import THINGS, named, read
+
+if TYPE_CHECKING:
+    from decimal import Context
+
+type Ports = list[Port]
+type Port = Annotated[int, msgspec.Meta(ge=1)]
+type ByName[T] = dict[str, T]
+
+
+@attrs.define
+class WithAttrs:
+    rules: ByName[Rule[Ports]]
+    parent: WithAttrs | None = None
+    context: ClassVar[Context]
+
+
+@dataclasses.dataclass
+class WithDataclass:
+    rules: ByName[Rule[Ports]]
+    parent: WithDataclass | None = None
+    context: ClassVar[Context]
+
+
+class WithStruct(msgspec.Struct):
+    rules: ByName[Rule[Ports]]
+    parent: WithStruct | None = None
+
+
+class WithTypedDict(TypedDict):
+    rules: ByName[Rule[Ports]]
+    parent: NotRequired[WithTypedDict]
+
+
+@attrs.define
+class Rule[T = str]:
+    to: T
+
+
+@pytest.mark.parametrize("model", [WithAttrs, WithDataclass, WithStruct, WithTypedDict])
+def test_later_classes_and_aliases_are_resolved(model):
+    """When a model names itself, a later generic class and `type` aliases without quotes, it should enforce them all."""
+    assert read(model, {"rules": {"web": {"to": [80]}}}) == model(rules={"web": Rule([80])})
+    invalid = {"rules": {}, "parent": {"rules": {"web": {"to": [0]}}}}
+    assert named(model, invalid) == [("parent.rules.web.to[0]", "0")]
+
+
+def test_default_of_a_type_parameter_is_enforced():
+    """When a generic model has no type argument, it should validate against the default of its type parameter."""
+    assert named(Rule, {"to": 1}) == [("to", "1")]
+
+
+@pytest.mark.parametrize("decorate", [attrs.define, dataclasses.dataclass])
+def test_later_local_class_is_resolved(decorate):
+    """When a model in a function names a class that the function defines later, it should read that class."""
+
+    @decorate
+    class Outer:
+        inner: list[Inner]
+
+    @decorate
+    class Inner:
+        size: int
+
+    assert read(Outer, {"inner": [{"size": 1}]}) == Outer([Inner(1)])
+
+
+@pytest.mark.parametrize("decorate", [attrs.define, dataclasses.dataclass])
+def test_name_for_type_checkers_is_refused(decorate):
+    """When an attribute's type is imported only under TYPE_CHECKING, it should refuse the model and name the remedy."""
+
+    @decorate
+    class Spec:
+        contexts: list[Context]
+
+    with pytest.raises(TypeError, match=r"Spec.contexts cannot be resolved: .*Context.* not under TYPE_CHECKING"):
+        Reader(Spec, THINGS)
+
+
+def test_pydantic_model_with_aliases_is_read():
+    """When a pydantic model names itself and `type` aliases without quotes, it should validate them."""
+    pydantic = pytest.importorskip("pydantic")
+
+    class Spec(pydantic.BaseModel):
+        sizes: ByName[int]
+        parent: Spec | None = None
+
+    assert named(Spec, {"sizes": {}, "parent": {"sizes": {"web": "x"}}}) == [("parent.sizes.web", '"x"')]
