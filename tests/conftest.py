@@ -3,7 +3,7 @@
 Property tests take the same examples each time, so that a change is judged by what it changes and a newcomer's first run by nothing
 else. With INFORMER_FAULT_EXAMPLES set, as by `nox -s faults`, they explore.
 
-INFORMER_TEST_HOST=eager (Python 3.12 or newer) gives each loop an eager task factory; `uvloop` replaces those of real time.
+INFORMER_TEST_HOST=eager gives each loop an eager task factory; `uvloop` replaces those of real time.
 INFORMER_TEST_HOST=ticking makes every virtual clock a `TickingLoop`'s; tests marked `ticking_too` always run on one as well.
 Tests marked `coarse_too` also run on a `CoarseLoop`, which has uvloop's timers.
 """

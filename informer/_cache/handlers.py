@@ -391,7 +391,8 @@ class Handler[T]:
             return None
         context = copy_context()  # as with `asyncio.to_thread`, a call's variables do not reach the next call
         context.run(_current_call.set, _Call(weakref.ref(self), self._calls))
-        result = context.run(_call_plainly, *self._remaining.popleft())
+        function, arguments = self._remaining.popleft()
+        result = context.run(function, *arguments)
         return result if result is not None and inspect.isawaitable(result) else None
 
     def _failed(self, error: BaseException, delta: Delta[T]) -> None:
@@ -408,13 +409,6 @@ def _caller() -> Handler[Any] | None:
         return None
     handler = call.handler()
     return handler if handler is not None and handler.is_in_call(call.number) else None
-
-
-def _call_plainly(function: Callable[..., object], arguments: tuple[Any, ...]) -> object:
-    try:
-        return function(*arguments)
-    except StopIteration as error:  # before Python 3.12, a future cannot carry it and its awaiter would hang
-        raise RuntimeError("a handler raised StopIteration") from error
 
 
 class HandlerRegistry[T]:

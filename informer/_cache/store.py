@@ -73,7 +73,7 @@ class Cache[T]:
         self.version = ""
         self.why_stalled: Callable[[], str] = lambda: ""
         # The conditions of the pending `wait` calls, by the key that they depend on, or else under None.
-        self._waiting: dict[str | None, dict[asyncio.Future[Exception | None], Callable[[], bool]]] = {}
+        self._waiting: dict[str | None, dict[asyncio.Future[None], Callable[[], bool]]] = {}
         # The pending `wait_for_version` calls, sorted by version and then by ticket.
         self._version_waits: list[tuple[int, int, asyncio.Future[None]]] = []
         self._tickets = count()
@@ -293,17 +293,15 @@ class Cache[T]:
         """
         if condition():
             return
-        done: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         conditions = self._waiting.setdefault(key, {})
         conditions[done] = condition
         try:
-            error = await done
+            await done
         finally:
             del conditions[done]
             if not conditions:
                 del self._waiting[key]
-        if error is not None:
-            raise error
 
     def wake(self) -> None:
         """Evaluate the conditions of all pending `wait` calls, and wake those that are met."""
@@ -320,9 +318,7 @@ class Cache[T]:
                 if condition():
                     done.set_result(None)
             except Exception as error:  # noqa: BLE001 - the caller's function may raise anything; `wait` raises it there
-                # The error is passed as a result, because `set_exception` rejects StopIteration, which a condition that
-                # calls `next()` may raise.
-                done.set_result(error)
+                done.set_exception(error)
 
     def _report_to_group(self) -> None:
         if self.group is not None:

@@ -18,9 +18,7 @@ _TOKEN = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[{}\[\],:]|"', re.DOTALL)
 _CLOSES = {ord("}"): ord("{"), ord("]"): ord("[")}
 _REST_OF_STRING = rb'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _IN_STRING = re.compile(_REST_OF_STRING, re.DOTALL)
-# The group is atomic because before Python 3.11.5, a repetition of `(?:…)*+` that fails keeps the bytes that it has
-# consumed (cpython#106052). The match would then end inside an unfinished string, instead of before its quote.
-_IN_BRACKETS = re.compile(rb'[^"{}\[\]]*+(?>"%b"[^"{}\[\]]*+)*+' % _REST_OF_STRING, re.DOTALL)
+_IN_BRACKETS = re.compile(rb'[^"{}\[\]]*+(?:"%b"[^"{}\[\]]*+)*+' % _REST_OF_STRING, re.DOTALL)
 _OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
 _OPENING = re.compile(rb"[{\[]++")
 _BRACE = ord("{")

@@ -22,7 +22,7 @@ from informer._codec import brackets
 DECODE_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
 MAX_DEPTH = 768
-"""The maximum nesting depth of a valid object. Python 3.11 can decode 1,000 levels minus the current stack depth."""
+"""The maximum nesting depth of a valid object. It leaves room below Python's default recursion limit of 1,000."""
 
 
 class WireError(ValueError):

@@ -211,11 +211,7 @@ class BackgroundTasks:
 
     @property
     def ending(self) -> bool:
-        """Whether the group has `ended` or the task that owns it is being cancelled.
-
-        This can stay true by mistake before Python 3.13: if the user's code in the owning task has a `TaskGroup` of
-        its own that failed, `Task.cancelling()` may never be decremented again.
-        """
+        """Whether the group has `ended` or the task that owns it is being cancelled."""
         return self._ending or (self._owner is not None and self._owner.cancelling() > self._cancelled_at_start)
 
     def spawn(
@@ -231,12 +227,8 @@ class BackgroundTasks:
         Raises:
             RuntimeError: The group is shutting down.
         """
-        try:
-            with logs.working_for(self._server):  # Log under this group's API server, not the caller's.
-                task = self._group.create_task(coroutine, name=name)
-        except RuntimeError:
-            coroutine.close()  # Before Python 3.13, `TaskGroup` does not close a coroutine that it rejects.
-            raise
+        with logs.working_for(self._server):  # Log under this group's API server, not the caller's.
+            task = self._group.create_task(coroutine, name=name)
         self._needed.add(task)
         task.add_done_callback(lambda done: on_end(self._check_end(done)))
         return task

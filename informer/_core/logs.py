@@ -113,7 +113,7 @@ def deduplicated() -> Iterator[None]:
 
 def _drop_duplicates(record: logging.LogRecord) -> bool:
     """Return False for a record of a `deduplicated` block if the same call has logged about this server recently."""
-    if not _deduplicating.get() or _is_debug_enabled(logging.getLogger(record.name)):
+    if not _deduplicating.get() or logging.getLogger(record.name).isEnabledFor(logging.DEBUG):
         return True
     # There is no lock, because a race between threads costs only a duplicate line.
     for known, logged_at in _last_logged.copy().items():
@@ -124,11 +124,6 @@ def _drop_duplicates(record: logging.LogRecord) -> bool:
         return False
     _last_logged[call] = record.created
     return True
-
-
-def _is_debug_enabled(logger: logging.Logger) -> bool:
-    """Replace `isEnabledFor(DEBUG)`, which is always False inside a filter on Python 3.13.5."""
-    return logger.manager.disable < logging.DEBUG and logger.getEffectiveLevel() <= logging.DEBUG
 
 
 def _name_the_server(record: logging.LogRecord) -> bool:

@@ -44,7 +44,7 @@ _running: set[LoopThread[Any]] = set()
 def _close_running() -> None:
     """End the threads that the program has left running. This runs after all non-daemon threads have ended.
 
-    Before Python 3.14, the interpreter would kill them, which aborts the process if one is inside pydantic's Rust code.
+    The interpreter would otherwise freeze them, and their context managers would never exit.
     """
     for thread in [*_running]:
         thread.close()
@@ -240,7 +240,7 @@ class LoopThread[Value]:
         finally:
             self._ended = True
             self._closing.set()  # No call may begin while the runner cleans up.
-            # Its last step starts a thread, which Python 3.12 refuses during `atexit`. The loop is closed anyway.
+            # Its last step starts a thread, which fails at the process's thread limit. The loop is closed anyway.
             with suppress(RuntimeError):
                 runner.close()
             _running.discard(self)
@@ -318,12 +318,11 @@ class _Call[T]:
         self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
 
     async def _call_back[Value](self, function: Callable[..., Value], /, *arguments: Any) -> Value:
-        # The future holds the exception as a value, because `set_exception` rejects StopIteration.
-        outcome: asyncio.Future[tuple[Any, Exception | None]] = asyncio.get_running_loop().create_future()
+        outcome: asyncio.Future[Value] = asyncio.get_running_loop().create_future()
 
-        def settle(result: object, error: Exception | None) -> None:
+        def settle(complete: Callable[[Any], None], value: object) -> None:
             if not outcome.done():
-                outcome.set_result((result, error))
+                complete(value)
 
         def execute() -> None:
             if outcome.cancelled():
@@ -331,22 +330,18 @@ class _Call[T]:
             try:
                 result = function(*arguments)
             except Exception as error:  # noqa: BLE001 - raised below; KeyboardInterrupt interrupts the whole call instead
-                self._post(settle, None, error)
+                self._post(settle, outcome.set_exception, error)
             else:
-                self._post(settle, result, None)
+                self._post(settle, outcome.set_result, result)
 
         self.mailbox.put(execute)
-        result: Value
-        result, error = await outcome
-        if error is not None:
-            raise error
-        return result
+        return await outcome
 
 
 def wait_for_thread(thread: threading.Thread, deadline: float) -> bool:
     """Wait until a thread has ended or `time.monotonic()` reaches the deadline. Return whether it has ended.
 
-    `Thread.join` is not reentrant before Python 3.13: a signal handler that joins the same thread can block forever.
+    `Thread.join` would raise RuntimeError if a signal has interrupted `Thread.start`.
     """
     while thread in threading.enumerate():
         if time.monotonic() >= deadline:
@@ -373,9 +368,9 @@ def _threads_are_greenlets() -> bool:
 def _wake_for_other_greenlets(loop: asyncio.AbstractEventLoop) -> None:
     """Make the current greenlet's loop wake up if another greenlet calls its `call_soon`.
 
-    Under gevent, every greenlet sees the loop as running. On Python 3.13.16, for example, asyncio therefore delivers a
-    thread's result without `call_soon_threadsafe`, and the loop sleeps until its next timer (gevent/gevent#2213). This
-    function patches the loop instead of using a subclass, because the process's policy chooses the loop's class.
+    Under gevent, every greenlet sees the loop as running. asyncio therefore delivers a thread's result without
+    `call_soon_threadsafe`, and the loop sleeps until its next timer (gevent/gevent#2213). This function patches the
+    loop instead of using a subclass, because the process's policy chooses the loop's class.
     """
     owner = threading.get_ident()  # gevent gives each greenlet its own
     call_soon = loop.call_soon

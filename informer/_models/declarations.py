@@ -11,7 +11,7 @@ import typing
 from collections import abc
 from collections.abc import Iterator
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Literal, TypeAliasType, get_args, get_origin
 
 import msgspec
 
@@ -37,11 +37,6 @@ class UnenforcedError(TypeError):
         super().__init__(f"{attribute} declares {declaration}, which would not be enforced; {fix}")
 
 
-def is_alias(hint: Any) -> bool:
-    """Return whether a hint was made with the `type` statement."""
-    return type(hint).__name__ == "TypeAliasType"  # by name, because typing_extensions has its own class
-
-
 def parts(hint: Any, _aliases: tuple[object, ...] = ()) -> Iterator[Any]:
     """Yield a hint and everything in it, including the metadata of `Annotated`. Classes are not entered."""
     yield hint
@@ -50,7 +45,7 @@ def parts(hint: Any, _aliases: tuple[object, ...] = ()) -> Iterator[Any]:
         return
     if isinstance(hint, typing.NewType):
         yield from parts(hint.__supertype__, _aliases)
-    if is_alias(origin) and origin not in _aliases:  # an alias may contain itself
+    if isinstance(origin, TypeAliasType) and origin not in _aliases:  # an alias may contain itself
         yield from parts(origin.__value__, (*_aliases, origin))
     for argument in get_args(hint):
         yield from parts(argument, _aliases)
@@ -58,7 +53,7 @@ def parts(hint: Any, _aliases: tuple[object, ...] = ()) -> Iterator[Any]:
 
 def is_json_value(hint: Any) -> bool:
     """Return whether a hint is pydantic's `JsonValue`, which accepts all JSON despite the metadata inside it."""
-    return is_alias(hint) and (hint.__module__, hint.__name__) == ("pydantic.types", "JsonValue")
+    return isinstance(hint, TypeAliasType) and (hint.__module__, hint.__name__) == ("pydantic.types", "JsonValue")
 
 
 def is_msgspec_constraint(part: object) -> bool:

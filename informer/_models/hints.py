@@ -19,7 +19,7 @@ import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin
 
 import msgspec
 from attrs import Factory, define, evolve, frozen
@@ -28,7 +28,7 @@ from informer._models import classes, declarations, leaves
 from informer._models.class_shape import ClassShape
 from informer._models.classes import Attribute
 from informer._models.converters import Converted
-from informer._models.declarations import UnenforcedError, is_alias
+from informer._models.declarations import UnenforcedError
 from informer._models.duration import Duration
 from informer._models.expected import LIST, OBJECT, UNSPECIFIED, any_of, of_hint
 from informer._models.keys import Field, KeyMatcher
@@ -146,7 +146,7 @@ class ShapeBuilder:
 
         if declarations.is_json_value(hint):
             return self._of(Any, site, constraints)
-        if is_alias(origin):
+        if isinstance(origin, TypeAliasType):
             return self._alias(origin, type_arguments(hint, site.bindings), site, constraints)
         if isinstance(hint, typing.ForwardRef):
             # `typing` leaves the inner name of a recursive alias unresolved, as in `Json = int | list["Json"]`.
@@ -276,8 +276,6 @@ class ShapeBuilder:
 
     def _require_plain(self, hint: Any, site: _Site) -> None:
         """Raise TypeError if a hint contains a class that msgspec cannot read, or would not read by our rules."""
-        if get_origin(hint) is Literal:
-            return  # it contains no class, and msgspec 0.18 cannot inspect a Literal that includes None
         site.refuse_pydantic_metadata(hint)
         for info in _nested_types(msgspec.inspect.type_info(hint), set()):
             if isinstance(info, _CLASSES_READ_BY_MSGSPEC):
@@ -439,7 +437,7 @@ def _explain_refusal(error: TypeError, container: type) -> str:
 
 def _is_unhashable(hint: Any) -> bool:
     origin = get_origin(hint) or hint
-    return _is_unhashable(origin.__value__) if is_alias(origin) else origin.__hash__ is None
+    return _is_unhashable(origin.__value__) if isinstance(origin, TypeAliasType) else origin.__hash__ is None
 
 
 def _has_bytes(hint: Any) -> bool:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, Union, get_args, get_origin
 type Bindings = Mapping[object, Any]
 """The type that each type variable, and `Self`, stands for."""
 
-_QUALIFIERS = {"Final", "Required", "NotRequired", "ReadOnly"}  # by name, because typing_extensions has its own objects
+_QUALIFIERS = (typing.Final, typing.Required, typing.NotRequired, typing.ReadOnly)
 
 
 def unwrap(hint: Any, bindings: Bindings) -> Any:
@@ -28,12 +28,12 @@ def unwrap(hint: Any, bindings: Bindings) -> Any:
 
 def is_qualifier(hint: Any) -> bool:
     """Return whether a hint is `Final[...]`, `Required[...]`, `NotRequired[...]` or `ReadOnly[...]`."""
-    return getattr(get_origin(hint), "_name", None) in _QUALIFIERS
+    return get_origin(hint) in _QUALIFIERS
 
 
 def _fallback(variable: Any) -> Any:
     """Return the type of a variable for which no type argument was given."""
-    if hasattr(variable, "has_default") and variable.has_default():  # Python 3.13, or typing_extensions
+    if variable.has_default():
         return variable.__default__
     if variable.__bound__:
         return variable.__bound__

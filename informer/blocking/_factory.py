@@ -106,8 +106,7 @@ class InformerFactory:
         that is in progress raises `InformerError`. A handler that is itself waiting, for example in `wait_until`, can
         use up the whole timeout, or block `stop(timeout=None)` forever.
 
-        A non-daemon thread of your own keeps the informers working after the main thread has returned, except on Python
-        3.12.0 to 3.12.2, which cannot start threads at that point.
+        A non-daemon thread of your own keeps the informers working after the main thread has returned.
 
         Args:
             timeout: The maximum number of seconds to wait for the handlers, or None to wait indefinitely. A handler

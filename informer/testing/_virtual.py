@@ -106,7 +106,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop, VirtualTime):
         job.add_done_callback(self._job_is_over)
         return future
 
-    async def shutdown_default_executor(self, timeout: float | None = None) -> None:  # noqa: ARG002, ASYNC109  # the base's signature since 3.12
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:  # noqa: ARG002, ASYNC109  # the base's signature
         """Shut down the default executor. `timeout` is ignored, because it would expire immediately in virtual time."""
         with self.hold():
             await super().shutdown_default_executor()

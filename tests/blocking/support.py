@@ -62,7 +62,7 @@ def open_client(kind, kubeconfig):
 @contextmanager
 def program(source, *arguments):
     """Run a program, which must end with status 0 and without writing to stderr. It does not outlive the block."""
-    # Python 3.12 and later warn about every fork of a process that has threads.
+    # Python warns about every fork of a process that has threads.
     warnings = ["-Wdefault", "-Wignore::DeprecationWarning"]
     command = [sys.executable, "-u", *warnings, "-c", textwrap.dedent(source), *map(str, arguments)]
     with interruptible():

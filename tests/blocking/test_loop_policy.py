@@ -16,7 +16,7 @@ from tests.processes import SECONDS
 
 uvloop = pytest.importorskip("uvloop")
 
-pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # Python 3.14 deprecates policies
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # policies are deprecated
 
 
 @pytest.fixture

@@ -1,7 +1,6 @@
 """What needs a process of its own: forks, the end of the main thread, and the cost of the import."""
 
 import signal
-import sys
 
 import pytest
 
@@ -73,8 +72,6 @@ wait_for_pod_c()
     assert len(server._open_watches()) == 1
 
 
-# These versions refuse to start any thread after the main thread has returned (cpython#113964).
-@pytest.mark.xfail((3, 12) <= sys.version_info < (3, 12, 3), reason="a bug of Python 3.12.0 to 3.12.2", run=False)
 def test_requests_continue_after_the_main_thread_returns(server, arguments):
     """When a program's main thread has ended and a worker thread still runs, informers should still list and watch."""
     source = """

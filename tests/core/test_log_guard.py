@@ -139,7 +139,7 @@ class Keeping(logging.Handler):
 
 
 class LikeGooglesHandler(Keeping):
-    """Replaces Google's handler, because CI installs that package only on Python 3.11."""
+    """Replaces Google's handler, because only `nox -s loggers` installs that package."""
 
     def __init__(self):
         super().__init__()

@@ -64,7 +64,7 @@ def load(title: str) -> dict[str, Any]:
 def _execute(text: str, title: str) -> dict[str, Any]:
     module = ModuleType("program_of_a_page")
     sys.modules[module.__name__] = module  # pydantic looks up the names of annotations there
-    # The brackets say that it is no file: else Python 3.15 warns, at each traceback, that the module has no loader.
+    # The brackets say that it is no file: else Python warns, at each traceback, that the module has no loader.
     exec(compile(text, f"<{title}>", "exec", dont_inherit=True), module.__dict__)
     return module.__dict__
 

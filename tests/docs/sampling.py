@@ -1,6 +1,6 @@
 """A pytest plugin that plays a fixed tenth of each program's scenes: `pytest -p tests.docs.sampling`.
 
-`nox -s faults` plays all scenes. The runs that repeat them for another Python or other dependencies
+`nox -s faults` plays all scenes. The runs that repeat them for other dependencies
 use this sample. If INFORMER_TEST_SCENE is set, it selects the scenes instead, and an empty value selects them all.
 """
 

@@ -567,8 +567,8 @@ async def handle_a_failure_of_a_task_group() -> None:
 
 @pytest.mark.parametrize("moment", ["before", "inside"])
 async def test_handled_task_group_failure_does_not_stop_the_factory(moment: str) -> None:
-    """When the calling task has caught an error from an `asyncio.TaskGroup`, which leaves the task marked as cancelling
-    on older Pythons, InformerFactory should keep its informers running.
+    """When the calling task has caught an error from an `asyncio.TaskGroup`, which cancels that task for a moment,
+    InformerFactory should keep its informers running.
     """
 
     async def program() -> None:

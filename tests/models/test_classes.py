@@ -1,15 +1,12 @@
 """Which attributes of a class are read, however the class declares them."""
 
-import inspect
 from typing import Generic, Self, TypeVar
 
 import attrs
-import pytest
 
 from tests.models.reading import REQUIRED, make, named, read
 
 
-@pytest.mark.skipif("type" not in inspect.signature(attrs.field).parameters, reason="needs attrs 23.1")
 def test_attrs_type_argument_is_validated():
     """When an attribute is declared as `attrs.field(type=int)`, its value should be validated as that type."""
 

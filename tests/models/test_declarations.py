@@ -7,7 +7,18 @@ import dataclasses
 import itertools
 import json
 from datetime import UTC, date, datetime
-from typing import Annotated, Any, ClassVar, Literal, NamedTuple, NewType, NotRequired, Optional, Required
+from typing import (
+    Annotated,
+    Any,
+    ClassVar,
+    Literal,
+    NamedTuple,
+    NewType,
+    NotRequired,
+    Optional,
+    Required,
+    TypeAliasType,
+)
 
 import attr
 import attrs
@@ -21,7 +32,7 @@ from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read, thing
 
 pydantic = pytest.importorskip("pydantic")
-extensions = pytest.importorskip("typing_extensions")
+extensions = pytest.importorskip("typing_extensions")  # its TypedDict is not that of `typing`
 pytestmark = pytest.mark.filterwarnings("ignore:.*ReadOnly")  # pydantic says that it does not enforce it
 
 
@@ -64,7 +75,7 @@ POSITIONS = {
     "optional": (lambda hint: Optional[hint], lambda value: value, lambda value: value),  # noqa: UP045
     "list": (lambda hint: list[hint], lambda value: [value], lambda value: [value]),
     "map": (lambda hint: dict[str, hint], lambda value: {"a": value}, lambda value: {"a": value}),
-    "alias": (lambda hint: extensions.TypeAliasType("Alias", hint), lambda value: value, lambda value: value),
+    "alias": (lambda hint: TypeAliasType("Alias", hint), lambda value: value, lambda value: value),
     "tuple": (lambda hint: tuple[hint, bool], lambda value: [value, True], lambda value: (value, True)),
 }
 
@@ -254,7 +265,7 @@ def readers_of(*branches):
     """Yield a reader for each order of a union, also with all but one branch behind an alias."""
     for head, *others in itertools.permutations(branches):
         rest = Optional[others[0]] if len(others) == 1 else others[0] | others[1]  # noqa: UP045
-        for tail in (rest, extensions.TypeAliasType("Rest", rest)):
+        for tail in (rest, TypeAliasType("Rest", rest)):
             yield Reader(model_of("attrs", head | tail), THINGS)
 
 

@@ -12,7 +12,7 @@ import types
 import typing
 from datetime import UTC, date, datetime, timedelta
 from ipaddress import IPv4Address
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAliasType, TypeVar
 
 import attr
 import attrs
@@ -25,13 +25,6 @@ from tests.models.reading import REQUIRED, THINGS, each_library, make, named, pr
 
 T = TypeVar("T")
 
-needs_converter_class = pytest.mark.skipif(
-    not hasattr(attrs, "Converter"), reason="attrs.Converter is new in attrs 24.1"
-)
-needs_boolean_literals = pytest.mark.skipif(
-    [*map(int, msgspec.__version__.split(".")[:2])] < [0, 22], reason="msgspec reads Literal[True] from 0.22 on"
-)
-
 
 def holder(hint: Any, library: str = "attrs") -> type:
     return make(library, it=(hint, REQUIRED))
@@ -42,7 +35,7 @@ def converted(hint: Any, converter: Any) -> type:
 
 
 def alias(name: str, value: Any, *parameters: Any) -> Any:
-    return pytest.importorskip("typing_extensions").TypeAliasType(name, value, type_params=parameters)
+    return TypeAliasType(name, value, type_params=parameters)
 
 
 class Level(enum.IntEnum):
@@ -73,7 +66,7 @@ class Box(Generic[T]):  # noqa: UP046 - users still write this form
     [
         (Literal["a", "b"], "one of a, b", ("string",)),
         (Literal["a"], "a", ("string",)),
-        pytest.param(Literal[True], "true", ("boolean",), marks=needs_boolean_literals),
+        (Literal[True], "true", ("boolean",)),
         (Level, "one of 1, 2", ("integer",)),
         (tuple[int, str], "a list", ("array",)),
         (dict[str, int], "an object", ("object",)),
@@ -258,8 +251,7 @@ def test_unbound_type_variable_uses_its_default_or_bound():
     """When a field's type is a TypeVar and no type argument is given, the value should be validated against the
     TypeVar's default, bound or constraints, such as `bound=int`.
     """
-    with_default = pytest.importorskip("typing_extensions").TypeVar("D", default=int)
-    for variable in (with_default, TypeVar("B", bound=int), TypeVar("C", int, bool)):
+    for variable in (TypeVar("D", default=int), TypeVar("B", bound=int), TypeVar("C", int, bool)):
         assert read(holder(variable), {"it": 1}).it == 1
         assert named(holder(variable), {"it": "a"}) == [("it", '"a"')]
     assert read(holder(T), {"it": "a"}).it == "a"
@@ -401,7 +393,6 @@ def test_converter_does_not_hide_an_invalid_value(hint, converter, value):
     assert problem.path[0] == "it"
 
 
-@needs_converter_class
 def test_converter_with_extra_arguments_gets_validated_values():
     """When an int field has an `attrs.Converter` with `takes_self` or `takes_field`, the value should be validated
     before conversion, so that "5" is rejected even if the converter could parse it.
@@ -411,7 +402,6 @@ def test_converter_with_extra_arguments_gets_validated_values():
     assert problem.path[0] == "it"
 
 
-@needs_converter_class
 def test_takes_self_converter_always_gets_the_instance():
     """When JSON is decoded into a class with an `attrs.Converter(takes_self=True)`, every call to the converter should
     pass both the value and the instance.

@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 from datetime import timedelta
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAliasType, TypeVar
 
 import pytest
 
@@ -186,7 +186,7 @@ def test_field_with_a_recursive_type_alias_is_decoded():
     """When a pydantic field has the recursive type alias `Nested = int | list[Nested]`, decoding `[1, [2]]` into it
     should succeed without infinite recursion.
     """
-    alias = pytest.importorskip("typing_extensions").TypeAliasType
+    alias = TypeAliasType
     globals()["Nested"] = alias("Nested", "int | list[Nested]")
     assert read(model(globals()["Nested"]), {"it": [1, [2]]}).it == [1, [2]]
 
@@ -367,7 +367,7 @@ def test_nested_pydantic_dataclasses_honour_their_field_options():
 
 core_schema = pytest.importorskip("pydantic_core").core_schema
 typing_extensions = pytest.importorskip("typing_extensions")
-Loop = typing_extensions.TypeAliasType("Loop", "int | Loop")
+type Loop = int | Loop
 
 
 def test_single_choice_union_reports_the_full_path():

@@ -2,7 +2,7 @@
 
 import dataclasses
 import enum
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 import pytest
 
@@ -12,7 +12,6 @@ from tests.models.reading import REQUIRED, make
 
 pydantic = pytest.importorskip("pydantic")
 patched = pytest.importorskip("tests.models.test_pydantic_json").patched  # it needs pydantic too
-TypedDict = pytest.importorskip("typing_extensions").TypedDict
 
 
 Login = enum.StrEnum("Login", ["BASIC", "TOKEN"])

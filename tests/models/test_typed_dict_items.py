@@ -23,14 +23,11 @@ class Rule(TypedDict):
 def edit(request, server):
     """Return a function that edits a stored spec, whose class has the lists `rules` and `old`, through a dict of both."""
     library = request.param
-    rule = Rule
-    if library == "pydantic":  # before Python 3.12, pydantic takes only this TypedDict
-        rule = pytest.importorskip("typing_extensions").TypedDict("Rule", {"port": int})
     if library == "TypedDict":
-        spec = TypedDict("spec", {"rules": list[rule], "old": list[rule]})  # noqa: UP013
+        spec = TypedDict("spec", {"rules": list[Rule], "old": list[Rule]})  # noqa: UP013
         model = TypedDict("model", {"spec": spec})  # noqa: UP013
     else:
-        spec = make(library, "Spec", rules=(list[rule], REQUIRED), old=(list[rule], REQUIRED))
+        spec = make(library, "Spec", rules=(list[Rule], REQUIRED), old=(list[Rule], REQUIRED))
         model = make(library, spec=(spec, REQUIRED))
 
     async def run(change):

@@ -1,4 +1,4 @@
-"""An operator's whole lifecycle on each supported event loop. Eager tasks need Python 3.12 or newer."""
+"""An operator's whole lifecycle on each supported event loop."""
 
 from __future__ import annotations
 

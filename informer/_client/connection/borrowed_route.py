@@ -47,7 +47,7 @@ class TlsSettings:
     def load(self) -> ssl.SSLContext:
         """Read the files into a new SSL context, or raise ConfigError."""
         context = NamingContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # As in Go, and in urllib3 since Python 3.13.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # As in Go and in urllib3.
         context.hostname_checks_common_name = False  # As in Go, and in urllib3 since 2.0.
         context.check_hostname = self.verify and self.check_hostname
         if self.server_name:

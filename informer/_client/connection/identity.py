@@ -122,22 +122,9 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
         "users": [{"name": "-", "user": {"auth-provider": provider}}],
         "contexts": [{"name": "-", "context": {"cluster": "-", "user": "-"}}],
     }
-
-    async def load() -> None:
+    try:
         async with asyncio.timeout(exec_plugin.SECONDS):
             await config.load_kube_config_from_dict(content, "-", client_configuration=settings)
-
-    def load_on_policy_loop() -> None:
-        with asyncio.Runner() as runner:  # nest_asyncio replaces `asyncio.run` with one that creates no loop
-            runner.run(load())
-
-    try:
-        try:
-            await load()
-        except NotImplementedError:
-            # A blocking connection runs asyncio's loop even under uvloop's policy. Before Python 3.14, that loop needs
-            # a child watcher for a subprocess, and the policy has none. The policy's own loop needs no watcher.
-            await asyncio.to_thread(load_on_policy_loop)
         token = settings.api_key["BearerToken"].removeprefix("Bearer ")
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
         raise user.error(f"auth-provider gave no token ({type(error).__name__}); log in again") from None

@@ -82,7 +82,7 @@ class Tls:
         self.pems = (authority, certificate, key)
         self._temporary = ExitStack()
         self.close = weakref.finalize(self, self._temporary.close)
-        # Do not use `create_default_context`. Since Python 3.13 it requires key identifiers in certificates, which EKS
+        # Do not use `create_default_context`. It requires key identifiers in certificates, which EKS
         # clusters from before 2020 lack.
         self.context = NamingContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # As in Go, the CA need not be a root certificate.

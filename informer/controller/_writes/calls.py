@@ -56,7 +56,7 @@ class Calls:
         self.in_flight.add(task)
         task.add_done_callback(self._on_done)
         try:
-            # After a cancellation, `asyncio.shield` in Python 3.14 would log the call's error with its variables.
+            # After a cancellation, `asyncio.shield` would log the call's error with its variables.
             await asyncio.wait([task])
         finally:
             has_caller = False
