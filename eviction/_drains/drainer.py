@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any, Final
+from weakref import WeakKeyDictionary, WeakSet
 
 from attrs import define, evolve, field
 
@@ -72,6 +73,10 @@ _REMOVED_NODE_SECONDS: Final = 5.0
 """The drain of a node that was deleted or uncordoned is forgotten after this long without a step."""
 _OVERDUE_SECONDS: Final = 2.0
 """PDB queues skip a node whose step is overdue by this long, because the operator may have given up its drain."""
+_MAX_DRAINERS_PER_NODE: Final = 5
+"""How many `Drainer`s of a factory may drain the same pods. A job that retries or escalates its drain needs a few."""
+
+_drainers_by_factory: Final[WeakKeyDictionary[InformerFactory, WeakSet[Drainer]]] = WeakKeyDictionary()
 
 
 @define(eq=False)
@@ -156,18 +161,19 @@ class Drainer:
             pods that stay, such as DaemonSet pods, are not waited for.
         volume_timeout: Accept volumes that are still attached after this time, in seconds or as a timedelta, or when
             the deadline expires. The node then counts as drained, and `NodeProgress.volumes` names them. If you omit this
-            argument, such a volume fails the node when the deadline expires, or after 120 s if there is none. None or 0
-            means no limit, and accepts no volume. However, if no volume is accepted and there is no deadline, an
-            unreachable node with a volume fails at once, because its kubelet cannot release the volume.
+            argument, such a volume fails the node when the deadline expires or, if there is none, once no volume has
+            detached for 120 s. None or 0 means no limit, and accepts no volume. However, if no volume is accepted and
+            there is no deadline, an unreachable node with a volume fails at once, unless it has the taint
+            `node.kubernetes.io/out-of-service`.
         strict: Also fail a node that has pods in `NodeProgress.left`, or pods or volumes that
-            `skip_wait_for_delete_timeout` or `volume_timeout` would accept, or whose VolumeAttachments the caller may
-            not list. Use this before you switch a machine off.
+            `skip_wait_for_delete_timeout` or `volume_timeout` would accept. If the caller may not list
+            VolumeAttachments, the node fails before it is cordoned. Use this before you switch a machine off.
         disable_eviction: Delete the pods instead of evicting them. This bypasses their PDBs, and requires permission to
             `delete` pods.
         skip_wait_for_delete_timeout: Accept a pod that is still terminating this long after its grace period has ended,
             in seconds or as a timedelta. Such a pod is named in `NodeProgress.unconfirmed` if its node is unreachable,
             and otherwise in `skipped`. With None or 0, the drain keeps waiting, but an unreachable node fails after
-            the grace period unless there is a deadline.
+            the grace period unless there is a deadline. With the taint `out-of-service`, it gets another 120 s.
         request_timeout: The time limit for each request other than a watch, in seconds or as a timedelta. A request
             that times out is retried. None or 0 selects the library's default limits. It does not apply to the
             permission checks and lists that precede a watch.
@@ -253,6 +259,9 @@ class Drainer:
         self._is_closed = False
         lifetime = setup_of(factory).lifetime
         self._tally = DrainTally(metrics, self._now, lambda: self._is_closed or lifetime.ended, throttle)
+        self._pod_selector = pod_selector
+        self._drainers_of_factory = _drainers_by_factory.setdefault(factory, WeakSet())
+        self._drainers_of_factory.add(self)
         # `drain` sets these three through `_take_over`.
         self._cordoned_by_caller: dict[str, str] = {}  # the UID of each node, by name
         self._reports_progress = True
@@ -307,7 +316,8 @@ class Drainer:
             TypeError: `node` is not a string, or `deadline` is not a `Deadline`.
             ValueError: `node` is not a valid node name or is not among the `nodes` of this `Drainer`, or
                 `volume_timeout` is invalid.
-            RuntimeError: `close` has been called.
+            RuntimeError: `close` has been called, or five other `Drainer`s with the same factory and `pod_selector`
+                have an unfinished drain of this node, as happens if each reconcile creates a `Drainer`.
         """
         if self._is_closed:
             raise RuntimeError("step() cannot be called after close(); create a new Drainer")
@@ -372,6 +382,8 @@ class Drainer:
         self._reports_progress = False  # `drain` reports the progress itself
         self._cordoned_by_caller.update(cordoned)
         self._before_cordon = before_cordon
+        if self._attachment_finder is not None:
+            self._attachment_finder.permitted_at = math.inf  # `drain` has checked the permission for all its nodes
 
     def _report_interrupted(self, node: str) -> NodeProgress | None:
         """Return the progress of a node whose step was cancelled, or None if no eviction has been sent for it."""
@@ -390,7 +402,18 @@ class Drainer:
                 " or omit that argument to drain any node"
             )
 
+    def _require_few_drainers(self, node: str) -> None:
+        """Raise if `Drainer`s are piling up. This precedes the start of the informers, which would keep this one alive."""
+        peers = (other for other in self._drainers_of_factory if other._pod_selector == self._pod_selector)
+        count = sum(other._tally.is_unfinished(node) for other in peers)
+        if count >= _MAX_DRAINERS_PER_NODE:
+            raise RuntimeError(
+                f"{count} other Drainers are already draining node {node!r}; create one Drainer outside the reconcile"
+                " function, or close() each one that you no longer need"
+            )
+
     def _begin(self, node: str) -> _NodeDrain:
+        self._require_few_drainers(node)
         now = self._now()
         if not self._node_watch.is_live and node not in self._cordoned_by_caller:
             # Without the watch, nothing shows whether a node was back in service after its last drain.
@@ -579,8 +602,8 @@ class Drainer:
         progress = evolve(progress, volumes=reader.attached, problem=progress.problem or reader.volume_problem)
 
         has_deadline = deadline.remaining() is not None
-        volume_wait_ends_at = emptied_at + volume_wait.seconds(
-            has_deadline=has_deadline, can_see_detach=reader.can_see_detach
+        volume_wait_ends_at = volume_wait.ends_at(
+            emptied_at, reader.volumes_progressed_at, has_deadline=has_deadline, can_see_detach=reader.can_see_detach
         )
         volume_wait_is_over = deadline.expired or volume_wait_ends_at <= now + EARLY
         if not reader.detached and not volume_wait_is_over:

@@ -1,10 +1,12 @@
 """Predict the drain of a node with server-side dry runs, which change nothing.
 
-1. Read the node and its pods, and dry-run the cordon (`_read`).
+1. Read the node and its pods, and dry-run the cordon (`_read`). With `strict`, also check the permission to list
+   VolumeAttachments (`_check_permission`).
 2. Dry-run the eviction of each pod that the drain's options permit, and retry transient errors (`_check_pod`).
 3. For a pod that a PodDisruptionBudget (PDB) rejects, read the PDB to see whether waiting could help
    (`_would_wait_forever`). If its status may count finished pods, list its pods too (`_stuck_reason`).
 4. With `strict`, repeat from step 2 for the rejected pods until the deadline, as `kubectl drain --dry-run=server` does.
+5. Look at the node's volumes, but only where they can be certain to fail the drain (`_with_volume_verdict`).
 
 A dry run judges each pod alone: an accepted eviction does not use up a disruption that the PDB allows.
 """
@@ -29,10 +31,12 @@ from eviction._drains.decide.node_state import NodeState
 from eviction._drains.decide.options import DrainOptions
 from eviction._drains.decide.pod_state import PodState, State
 from eviction._drains.decide.report import may_be_running, report_pods
-from eviction._drains.objects import BUDGET_VERSIONS
-from eviction._drains.progress import NO_SUCH_NODE, Block, NodeProgress, with_blocks
+from eviction._drains.decide.volume_wait import VolumeWait
+from eviction._drains.objects import BUDGET_VERSIONS, Node
+from eviction._drains.progress import NO_SUCH_NODE, Block, NodeProgress, not_detached, with_blocks
 from eviction._drains.send import requests
 from eviction._drains.send.requests import Client, run_all
+from eviction._drains.send.volumes import AttachedVolumes, AttachmentFinder, NodeVolumes
 from informer._core.errors import ApiError, is_gone
 
 KUBECTL_RETRY_SECONDS: Final = 5.0
@@ -42,6 +46,7 @@ UNREACHABLE: Final = "the node is unreachable"
 
 _RETRY_DELAYS: Final = (1.0, 2.0)
 """The seconds before each retry of an eviction that met a server error, an overloaded server or a timeout."""
+_VOLUME_CHECK_SECONDS: Final = 30.0
 _NOW: Final = 0.0
 """The time that is passed to `NodeState`. A dry run reads the node only once, so its clock stands still."""
 
@@ -53,12 +58,16 @@ class DryRun:
     Args:
         client: Sends the requests.
         options: The options of the drain.
+        volume_wait: The validated `volume_timeout`.
+        attachment_finder: Reads VolumeAttachments. None with `wait_for_volumes=False`.
         deadline: The deadline of the `drain` call.
         attempt: Runs a function that sends requests within the deadline, and returns its error instead of raising it.
     """
 
     _client: Client
     _options: DrainOptions
+    _volume_wait: VolumeWait
+    _attachment_finder: AttachmentFinder | None
     _deadline: Deadline
     _attempt: Callable[[Callable[[], Awaitable[None]]], Coroutine[Any, Any, ApiError | None]]
     _budgets: dict[str, list[KnownBudget] | None] = field(factory=dict)  # by namespace; None if listing them failed
@@ -71,6 +80,8 @@ class DryRun:
         state = NodeState(name, self._options)
         accepted: set[str] = set()
         errors = [await self._attempt(partial(self._read, state))]
+        if state.node is not None:
+            errors.append(await self._check_permission())
         rejected = [pod for pod in state.pending() if pod.state is State.WAITING]
         while True:
             errors += await run_all(self._check_pod(pod, accepted) for pod in rejected)
@@ -90,7 +101,7 @@ class DryRun:
         # While a pod needs consent, the ordinary report names only that pod. A dry run names every pod that blocks.
         blocks = {key: Block(progress.reasons[key], text) for key, text in progress.blocked.items()}
         blocks |= {pod.ref.key: pod.block for pod in state.pending()}
-        return evolve(
+        progress = evolve(
             with_blocks(progress, {key: block for key, block in blocks.items() if key not in accepted}),
             failed=needs_person or would_time_out,
             timed_out=would_time_out,
@@ -98,14 +109,77 @@ class DryRun:
             evicted=tuple(sorted(accepted)),
             dry_run=True,
         )
+        return progress if needs_person else await self._with_volume_verdict(state, progress)
 
     def _would_leave_pods_unconfirmed(self, state: NodeState) -> bool:
         """Return whether a real drain would fail because no kubelet confirms that the evicted pods have stopped."""
         accepts_them = self._options.skip_after_seconds < math.inf and not self._options.strict
-        if accepts_them or not state.unreachable:
+        if accepts_them or state.node is None or state.node.can_be_emptied:
             return False
         # The API server deletes a finished pod without waiting for the kubelet.
         return any(pod.ref.phase not in FINISHED for pod in state.pods)
+
+    async def _check_permission(self) -> ApiError | None:
+        """Return the error with which a strict drain would fail before its cordon. A 403 is retried as in that drain."""
+        if not self._options.strict or self._attachment_finder is None:
+            return None
+        failures = requests.Failures()
+        while error := await self._attempt(self._attachment_finder.require_permission):
+            failures.add(error)
+            if failures.needs_human or not self._has_time_for(failures.retry_in):
+                return error
+            await asyncio.sleep(failures.retry_in)
+        return None
+
+    def _has_time_for(self, seconds: float) -> bool:
+        remaining = self._deadline.remaining()
+        return remaining is None or remaining > seconds
+
+    async def _with_volume_verdict(self, state: NodeState, progress: NodeProgress) -> NodeProgress:
+        """Fail a node if its volumes would fail a real drain, however quickly the storage detaches them."""
+        node = state.node
+        finder = self._attachment_finder
+        if node is None or finder is None:
+            return progress
+        has_deadline = self._deadline.remaining() is not None
+        cannot_wait = self._volume_wait.gives_up_at_once(has_deadline=has_deadline, can_see_detach=node.can_be_emptied)
+        needs_claims = self._options.strict and bool(state.staying_claims and node.status.volumes_attached)
+        if not (cannot_wait or needs_claims):
+            return progress
+        if cannot_wait:
+            # The node has not failed for its running pods, so `skip_wait_for_delete_timeout` would accept them.
+            state.keep_volumes_of([known.pod for known in state.pods if known.ref.phase not in FINISHED])
+        else:
+            # The other pods will take their inline volumes along, so no unreadable claim may be blamed for those.
+            state.staying_inline_volumes |= {name for known in state.pods for name in known.pod.inline_volumes}
+
+        try:
+            found = await self._find_volumes(finder, node, state)
+        except ApiError as error:
+            if cannot_wait:
+                return self._fail_for_volumes(progress, (), f"{UNREACHABLE}; volumes not checked: {error}")
+            return progress  # a real drain would try again
+        if cannot_wait and found.must_detach:
+            return self._fail_for_volumes(progress, found.names, UNREACHABLE)
+        if needs_claims and found.may_stay:
+            return self._fail_for_volumes(progress, found.names, found.problem)
+        return progress
+
+    async def _find_volumes(self, finder: AttachmentFinder, node: Node, state: NodeState) -> AttachedVolumes:
+        """Return the node's volumes. This bypasses `_attempt`, so that a list that hangs delays no other node."""
+        volumes = NodeVolumes(finder, -math.inf)  # all nodes share one list
+        volumes.on_node(node)
+        remaining = self._deadline.remaining()
+        seconds = _VOLUME_CHECK_SECONDS if remaining is None else min(remaining, _VOLUME_CHECK_SECONDS)
+        try:
+            async with asyncio.timeout(seconds):
+                return await volumes.attached(node, state)
+        except TimeoutError:
+            raise ApiError("no answer") from None
+
+    def _fail_for_volumes(self, progress: NodeProgress, volumes: tuple[str, ...], problem: str) -> NodeProgress:
+        progress = evolve(progress, volumes=volumes, problem=problem, timed_out=False)
+        return not_detached(progress, strict=self._options.strict)
 
     def _should_retry(self, rejected: list[PodState]) -> bool:
         """Return whether to try the rejected evictions again after a pause."""
@@ -132,8 +206,7 @@ class DryRun:
             if refusal is None or refusal.kind not in UNANSWERED:
                 break
             delay = max(backoff_seconds, requested_wait(refusal) or 0)
-            remaining = self._deadline.remaining()
-            if remaining is not None and remaining <= delay:
+            if not self._has_time_for(delay):
                 break
             if delay > KUBECTL_RETRY_SECONDS:
                 break  # a dry run has to return promptly, and must not retry earlier than the server has asked

@@ -221,8 +221,13 @@ class _NodeMetadata(_Fields, frozen=True):
     resource_version: str = ""
 
 
+class _Taint(_Fields, frozen=True):
+    key: str = ""
+
+
 class _NodeSpec(_Fields, frozen=True):
     unschedulable: bool = False
+    taints: tuple[_Taint, ...] | None = None
 
 
 class _NodeStatus(_Status, frozen=True):
@@ -240,6 +245,19 @@ class Node(_Fields, frozen=True):
     def unreachable(self) -> bool:
         """Whether the kubelet has stopped reporting. A kubelet that reports Ready=False can still terminate pods."""
         return self.status.ready == "Unknown"
+
+    @property
+    def is_out_of_service(self) -> bool:
+        """Whether a taint declares the machine shut down. Kubernetes ignores the value and effect of that taint."""
+        return _Taint("node.kubernetes.io/out-of-service") in (self.spec.taints or ())
+
+    @property
+    def can_be_emptied(self) -> bool:
+        """Whether something removes terminating pods and releases their volumes.
+
+        That is the kubelet or, on a node that is out of service, the control plane.
+        """
+        return not self.unreachable or self.is_out_of_service
 
     @property
     def is_deleted(self) -> bool:

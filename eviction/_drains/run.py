@@ -1,7 +1,7 @@
 """Carry out one call of `drain`, by calling the steps of a `Drainer` in a loop.
 
 1. Cordon all nodes before the first eviction, so that no replacement pod lands on a node that is drained later
-   (`_cordon`).
+   (`_cordon`). A strict drain first checks that it may list VolumeAttachments.
 2. Run one task for each node, at most `parallel` at a time. A task calls `Drainer.step`, reports the result, and sleeps
    until the step's requeue is due or the `Drainer` wakes it (`_drain_node`).
 3. A pod that tolerates the cordon can land on a node after that node has finished. So list the pods of the nodes that
@@ -35,6 +35,7 @@ from eviction._drains.objects import Node
 from eviction._drains.progress import NO_SUCH_NODE, NodeProgress, drained, timed_out
 from eviction._drains.send import requests
 from eviction._drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
+from eviction._drains.send.volumes import AttachmentFinder
 from eviction._drains.tally import DrainTally
 from eviction._drains.uncordons import OwnUncordons
 from informer._core import logs
@@ -112,6 +113,7 @@ class DrainRun:
         client: Sends the requests that the `Drainer` does not send.
         options: The validated options of the drain.
         volume_wait: The validated `volume_timeout`.
+        attachment_finder: Reads VolumeAttachments where the `Drainer` does not. None with `wait_for_volumes=False`.
         deadline: When the whole call times out.
         on_progress: The `drain` argument of that name.
         on_cordon: The `drain` argument of that name.
@@ -122,6 +124,7 @@ class DrainRun:
     client: Client
     options: DrainOptions
     volume_wait: VolumeWait
+    attachment_finder: AttachmentFinder | None
     deadline: Deadline
     on_progress: Callable[[NodeProgress], object] | None
     on_cordon: Callable[[str], object] | None
@@ -141,7 +144,9 @@ class DrainRun:
         """Report what a drain of each node would do."""
         if self.options.disable_eviction:
             _log.warning(BYPASS_WARNING)
-        dry_run = DryRun(self.client, self.options, self.deadline, self._attempt)
+        dry_run = DryRun(
+            self.client, self.options, self.volume_wait, self.attachment_finder, self.deadline, self._attempt
+        )
 
         async def report(name: str) -> None:
             await self._report(await dry_run.report(name))
@@ -203,6 +208,8 @@ class DrainRun:
         node, _ = await requests.read_node(self.client, name)
         if self._uids.setdefault(name, node.metadata.uid) != node.metadata.uid:
             return  # a new machine has taken the name, which the node's first step reports
+        if self.options.strict and self.attachment_finder is not None:
+            await self.attachment_finder.require_permission()
         if not node.spec.unschedulable:
             await self._announce_cordon(name)
             await requests.set_cordoned(self.client, name, cordoned=True)

@@ -61,6 +61,10 @@ class DrainTally:
         """Stop counting a node."""
         self._drains.pop(node, None)
 
+    def is_unfinished(self, node: str) -> bool:
+        """Return whether a node's drain has begun, and is neither done nor given up."""
+        return node in self._drains and not self._has_stopped()
+
     def sample(self) -> DrainSample:
         """Return the current counts. This is called in the thread of the scrape."""
         if self._has_stopped():

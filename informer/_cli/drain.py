@@ -90,14 +90,16 @@ async def _drain(
     """Call `eviction.drain` with the command's options. The results are left in `display`."""
     clock = asyncio.get_running_loop().time
     ends_at = clock() + options.timeout if options.timeout else None
+    # kubectl's --dry-run=server retries rejected evictions until its timeout and then fails, as `strict` does.
+    # Such a dry run must not get the other effects of `strict`, which the real drain would not have.
+    is_strict_for_retries = options.dry_run == "server" and ends_at is not None and not options.strict
 
     def on_progress(state: NodeProgress) -> None:
         # kubectl's --dry-run=client does not check PDBs, so existing scripts do not expect a PDB to make it fail.
         ignores_budgets = options.dry_run == "client" and not options.strict
         if ignores_budgets and state.timed_out:
             state = evolve(state, failed=False, timed_out=False)
-        # `strict` is also on for the retries of --dry-run=server, but then the real drain would accept unconfirmed pods.
-        accepts_unconfirmed = options.skip_wait_for_delete_timeout > 0 and not options.strict
+        accepts_unconfirmed = is_strict_for_retries and options.skip_wait_for_delete_timeout > 0
         if accepts_unconfirmed and state.problem.startswith(UNREACHABLE):
             is_blocked = any(reason is not BlockReason.TERMINATING for reason in state.reasons.values())
             state = evolve(state, failed=is_blocked, problem="")
@@ -120,14 +122,12 @@ async def _drain(
                 pod_selector=options.pod_selector,
                 grace_period=None if options.grace_period < 0 else options.grace_period,
                 last=options.last,
-                wait_for_volumes=options.wait_for_volumes,
+                wait_for_volumes=options.wait_for_volumes and not is_strict_for_retries,
                 volume_timeout=OMITTED if options.volume_timeout is None else options.volume_timeout,
                 dry_run=bool(options.dry_run),
                 on_progress=on_progress,
                 on_cordon=our_cordons.add,
-                # kubectl's --dry-run=server retries rejected evictions until its timeout and then fails, as `strict`
-                # does.
-                strict=options.strict or (options.dry_run == "server" and ends_at is not None),
+                strict=options.strict or is_strict_for_retries,
                 parallel=options.parallel,
                 critical_last=options.critical_last,
                 keep_one_ready=options.keep_one_ready,

@@ -194,8 +194,8 @@ def _add_other_options(group: argparse._ArgumentGroup) -> None:
         type=_duration,
         metavar="TIME",
         help="count a node as drained if its volumes are still attached after this time. 0 waits without a limit. By "
-        "default, such a volume fails the node when --timeout expires, or after 2m if there is no --timeout. "
-        "Without --timeout, an unreachable node with a volume fails at once, even with 0",
+        "default, such a volume fails the node when --timeout expires, or else once no volume has detached for 2m. "
+        "Without --timeout, an unreachable node with a volume fails at once, even with 0, unless it is out-of-service",
     )
     add(
         "-o",

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from eviction import NodeProgress
+from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS
 from informer._cli.drain_display import frame
 from informer._cli.parser import parse
 from informer.testing import faults, match
@@ -378,6 +379,34 @@ async def test_dry_run_of_an_unreachable_node(server: Simulation, cli: Cli, mode
     skip = "--skip-wait-for-delete-timeout=1"
     codes = [(await cli("drain", "n0", *mode.split(), *flags)).code for flags in ([], [skip], [skip, "--strict"])]
     assert codes == [1, 0, 1]
+
+
+@pytest.mark.parametrize(
+    "mode", ["--dry-run=client", "--dry-run=server", "--dry-run=server --timeout=1m", "--timeout=1m"]
+)
+async def test_only_strict_needs_more_permissions_than_kubectl(server: Simulation, cli: Cli, mode: str) -> None:
+    """When the user may not read claims or VolumeAttachments, it should fail only with `--strict`, and not cordon then."""
+    server.pod("n0")
+    server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
+    server.forbid(ATTACHMENTS)
+    server.forbid(CLAIMS)
+    command = ["drain", "n0", "--ignore-daemonsets", *mode.split()]
+    strict = await cli(*command, "--strict")
+    assert (strict.code, server.cordoned("n0"), server.evicted) == (1, False, [])
+    assert "needs permission to list volumeattachments" in strict.out + strict.err
+    assert (await cli(*command)).code == 0
+
+
+@pytest.mark.parametrize("mode", ["--dry-run=client", "--dry-run=server"])
+async def test_dry_run_fails_for_the_volume_of_an_unreachable_node(server: Simulation, cli: Cli, mode: str) -> None:
+    """When an unreachable node has a volume of no pod, it should exit with 1 unless a flag accepts that volume."""
+    server.pod("n0")
+    server.attach("n0", "data", 1)
+    server.report("n0", "Unknown")
+    command = ["drain", "n0", mode, "--skip-wait-for-delete-timeout=1"]
+    outcome = await cli(*command)
+    assert (outcome.code, "--volume-timeout accepts that" in outcome.out) == (1, True)
+    assert (await cli(*command, "--volume-timeout=1s")).code == 0
 
 
 async def test_uncordoned_node_fails_the_command(server: Simulation, cli: Cli) -> None:

@@ -157,3 +157,12 @@ def test_string_is_no_consent(server, client):
     with pytest.raises(TypeError, match="delete_emptydir_data must be True or False"):
         blocking.drain(client, "one", delete_emptydir_data="false")
     assert not is_cordoned(server, "one")
+
+
+def test_strict_drain_checks_its_permission_before_the_cordon(server, client):
+    """When a strict `blocking.drain` may not list VolumeAttachments, it should fail without cordoning the node."""
+    forbidden = faults.status_answer(403, "Forbidden", "volumeattachments is forbidden")
+    server.faults.add(lambda request: request.path.endswith("/volumeattachments"), forbidden, times=None)
+    with pytest.raises(DrainError, match="needs permission to list volumeattachments"):
+        blocking.drain(client, "one", force=True, strict=True)
+    assert not is_cordoned(server, "one")

@@ -111,12 +111,12 @@ async def test_pod_that_arrives_during_the_check_of_the_volumes_is_noticed(clust
     """When a protected pod arrives during a slow list of VolumeAttachments, it should keep the machine on."""
     workload = clusters.workload
     check = match("list", VOLUME_ATTACHMENTS)
-    slow = workload.faults.add(check, faults.Delay(20))
+    slow = workload.faults.add(check, faults.Delay(20), times=2)  # the first list only checks the permission
     await delete_machine(clusters, 10)
     workload.budget("web", 0)
     workload.pod("n0")
     await asyncio.sleep(60)
-    assert (slow.hits, clusters.switched_off) == (1, set())
+    assert (slow.hits, clusters.switched_off) == (2, set())
 
 
 async def test_machine_stays_on_while_a_volume_detaches_late(clusters):

@@ -16,6 +16,7 @@ from tests.nodes.scene import KILLED, PROGRAMS, Object, Scene, eventually, termi
 pytestmark = pytest.mark.real
 
 TIMEOUT = "--timeout=2m"
+OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 
 # Shell scripts for containers. Each creates /tmp/ready after it has set up its signal handling.
 STOPS = "trap 'exit 0' TERM INT; touch /tmp/ready; sleep 3600 & wait"
@@ -143,6 +144,34 @@ async def test_pdb_blocks_a_dead_node_until_unhealthy_pods_may_be_evicted(scene:
         outcome = await scene.drain("kube-informer", node, TIMEOUT, "--skip-wait-for-delete-timeout=1", "--strict")
         assert outcome.code == 1, outcome
         assert await apps_on_the_node(scene) == ["web", "web"]
+
+
+async def test_dead_node_is_drained_once_it_is_out_of_service(scene: Scene) -> None:
+    """When a powered-off node gets the taint `out-of-service`, a strict drain without a timeout and its dry run should
+    pass, because the control plane removes the pods. Without the taint, the dry run should fail.
+    """
+    node = scene.nodes[0]
+    # The taint does not evict a pod that tolerates it, so that pod leaves only if the drain evicts it.
+    tolerations = [{"key": OUT_OF_SERVICE, "operator": "Exists"}]
+    main = container(scene, STOPS)
+    await replica_set(scene, "web", main, terminationGracePeriodSeconds=1)
+    await replica_set(scene, "tolerant", main, terminationGracePeriodSeconds=1, tolerations=tolerations)
+    for app in ("web", "tolerant"):
+        await scene.ready_pods(app)
+
+    async with scene.powered_off(node):
+        await scene.kubectl("wait", f"node/{node}", "--for=condition=Ready=Unknown", TIMEOUT)
+        outcome = await scene.drain("kube-informer", node, "--strict", "--dry-run=server")
+        assert (outcome.code, "the node is unreachable" in outcome.stdout) == (1, True), outcome
+
+        await scene.kubectl("taint", "node", node, f"{OUT_OF_SERVICE}:NoExecute")
+        try:
+            outcome = await scene.drain("kube-informer", node, "--strict", "--dry-run=server")
+            assert (outcome.code, "tolerant" in await apps_on_the_node(scene)) == (0, True), outcome
+            outcome = await scene.drain("kube-informer", node, "--strict")
+            assert (outcome.code, await apps_on_the_node(scene)) == (0, []), outcome
+        finally:
+            await scene.kubectl("taint", "node", node, f"{OUT_OF_SERVICE}-")
 
 
 async def test_drain_times_out_on_a_pod_already_in_a_long_grace_period(scene: Scene) -> None:

@@ -152,6 +152,9 @@ async def test_drain_waits_for_a_slow_volume_detach(pool: Pool, caplog: pytest.L
     with pytest.raises(DrainError, match="needs permission to list volumeattachments"):
         await drain(await account(cluster, without="volumeattachments"), node, strict=True)
 
+    preview = await drain(await account(cluster, without="persistentvolumes"), node, strict=True, dry_run=True)
+    assert (preview.nodes[node].failed, "cannot tell the volumes" in str(preview)) == (True, True)
+
     draining = Draining(api, node)
     assert (await draining.reports(node, lambda one: one.detaching)).volumes == (db,)
     await detach(db)

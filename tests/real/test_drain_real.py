@@ -126,6 +126,17 @@ async def test_drain_requires_permission_to_evict_but_not_to_read_pdbs(
     assert ["poddisruptionbudgets" in line for line in warnings(caplog)] == [True]
 
 
+async def test_strict_drain_checks_its_permission_before_the_cordon(pool: Pool) -> None:
+    """When RBAC forbids listing VolumeAttachments, a strict drain and its dry run should fail, and change nothing."""
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1)
+    pods, api = await pool.pods(node), await account(pool.cluster, without="volumeattachments")
+    assert (await drain(api, node, strict=True, dry_run=True)).nodes[node].failed
+    with pytest.raises(DrainError, match="needs permission to list volumeattachments"):
+        await drain(api, node, strict=True)
+    assert (await pool.cordoned(node), await pool.pods(node)) == (False, pods)
+
+
 async def test_cancelled_drain_stops_completely_and_can_be_repeated(pool: Pool) -> None:
     """When a blocked drain is cancelled, it should leave no task and send no more requests, and a new drain should
     finish.

@@ -32,6 +32,8 @@ from informer._core.timers import EARLY
 
 _MAX_RECREATIONS: Final = 3
 """The drain gives up on a workload whose pod has been recreated on the node after this many consecutive evictions."""
+_POD_GC_SECONDS: Final = 120.0
+"""How long the pod garbage collector, which runs every 20 s, gets to remove a pod from a node that is out of service."""
 _RECREATED_OBJECTION: Final = Block(
     BlockReason.RECREATED,
     "comes back after each eviction despite the cordon: remove spec.nodeName from its controller's template",
@@ -121,6 +123,13 @@ class NodeState:
             return pod.grace_ends_at  # whoever deletes a Node declares that its machine is gone
         return pod.grace_ends_at + self.options.skip_after_seconds
 
+    def removal_expected_by(self, pod: PodState) -> float:
+        """Return when a terminating pod on an unreachable node can no longer be expected to disappear."""
+        if self.node is None or not self.node.is_out_of_service:
+            return pod.grace_ends_at
+        # The pod may have been terminating for hours, and the taint may have been added just before the drain.
+        return max(pod.grace_ends_at, self.began_at) + _POD_GC_SECONDS
+
     def unconfirmed(self, now: float) -> set[PodState]:
         """Return the terminating pods whose grace period has ended, if no kubelet can confirm that they have stopped."""
         if not self.unreachable:
@@ -165,9 +174,14 @@ class NodeState:
                 known.move(Event.NO_EFFECT, now)
         self._find_returned_pods(now)
 
-        staying = [pod for pod in listed.pods if self._keeps_its_volumes(pod, now)]
-        self.staying_claims = frozenset(claim for pod in staying for claim in pod.claims)
-        self.staying_inline_volumes = frozenset(name for pod in staying for name in pod.inline_volumes)
+        self.staying_claims = frozenset()
+        self.staying_inline_volumes = frozenset()
+        self.keep_volumes_of([pod for pod in listed.pods if self._keeps_its_volumes(pod, now)])
+
+    def keep_volumes_of(self, staying: Collection[Pod]) -> None:
+        """Record, until the next list, that the volumes of these pods do not have to detach."""
+        self.staying_claims |= {claim for pod in staying for claim in pod.claims}
+        self.staying_inline_volumes |= {name for pod in staying for name in pod.inline_volumes}
 
     def _keeps_its_volumes(self, pod: Pod, now: float) -> bool:
         """Return whether a listed pod stays on the node, so that the drain must not wait for its volumes to detach."""

@@ -11,6 +11,7 @@ from eviction._drains.decide.options import DrainOptions
 from eviction._drains.decide.ordering import waiting_for_others
 from eviction._drains.decide.pod_state import LEAVING, PodState, State
 from eviction._drains.progress import Block, BlockReason, NodeProgress, with_blocks
+from informer._core.timers import EARLY
 
 _GOES_LAST: Final = Block(BlockReason.HELD_BACK, "goes last, when the other pods are gone")
 _MAY_BE_RUNNING: Final = "pods may still be running"
@@ -42,7 +43,8 @@ def report_pods(state: NodeState, now: float) -> NodeProgress:
     only_unconfirmed_remain = bool(blocking) and unconfirmed.issuperset(blocking)
     # An unreachable node may never come back, so the drain waits for it only if something limits that wait.
     has_time_limit = min(state.deadline_at, state.options.skip_after_seconds) < math.inf
-    would_wait_forever = only_unconfirmed_remain and not has_time_limit
+    expects_removal = any(now + EARLY < state.removal_expected_by(pod) for pod in unconfirmed.intersection(blocking))
+    would_wait_forever = only_unconfirmed_remain and not (has_time_limit or expects_removal)
     not_waited_for = {pod for pod in state.pods if pod.state in LEAVING}.difference(leaving)
     progress = NodeProgress(
         state.name,

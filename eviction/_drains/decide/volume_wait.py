@@ -11,8 +11,8 @@ from attrs import frozen
 
 from eviction._drains.decide.options import limit_seconds
 
-_DEFAULT_SECONDS: Final = 120.0
-"""Without a deadline or a `volume_timeout`, a volume that is still attached after this long fails its node."""
+STALLED_SECONDS: Final = 120.0
+"""Without a deadline or a `volume_timeout`, an empty node fails if none of its volumes has detached for this long."""
 
 
 class Omitted(enum.Enum):
@@ -47,10 +47,17 @@ class VolumeWait:
         seconds = limit_seconds(volume_timeout, "volume_timeout")
         return cls(seconds or math.inf, accepts_attached=seconds is not None and not strict)
 
-    def seconds(self, *, has_deadline: bool, can_see_detach: bool) -> float:
-        """Return how long to wait after the node has become empty. A deadline can end the wait earlier."""
-        if not (has_deadline or can_see_detach or self.accepts_attached):
-            return 0.0  # only a person can change the result, and the wait might never end
+    def gives_up_at_once(self, *, has_deadline: bool, can_see_detach: bool) -> bool:
+        """Return whether not to wait at all, because only a person can change the result and the wait might never end."""
+        return not (has_deadline or can_see_detach or self.accepts_attached)
+
+    def ends_at(self, emptied_at: float, progressed_at: float, *, has_deadline: bool, can_see_detach: bool) -> float:
+        """Return when the wait ends, unless a deadline ends it earlier.
+
+        The node has been empty since `emptied_at`, and the number of its volumes last fell at `progressed_at`.
+        """
+        if self.gives_up_at_once(has_deadline=has_deadline, can_see_detach=can_see_detach):
+            return emptied_at
         if self.limit_seconds is not None:
-            return self.limit_seconds
-        return math.inf if has_deadline else _DEFAULT_SECONDS
+            return emptied_at + self.limit_seconds
+        return math.inf if has_deadline else progressed_at + STALLED_SECONDS

@@ -4,7 +4,7 @@ An informer's cache can lag behind, so a drain never relies on it to start or to
 following:
 
 1. Get the node, and check that it is still the same machine (`_get_node`).
-2. Cordon the node if it is schedulable (`_cordon`).
+2. Cordon the node if it is schedulable (`_cordon`). A strict drain first checks that it may list VolumeAttachments.
 3. List the node's pods. The list comes after the cordon, so it includes every pod that was scheduled before the cordon.
 4. If no pod has to leave, record that in `emptied_at`. `read_volumes` then checks which volumes are still attached.
 
@@ -26,10 +26,11 @@ from eviction._decide.requeue import Requeue
 from eviction._drains.decide.node_state import NodeState
 from eviction._drains.decide.pod_state import PodState
 from eviction._drains.decide.report import report_pods
+from eviction._drains.decide.volume_wait import STALLED_SECONDS
 from eviction._drains.objects import Node
 from eviction._drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction._drains.send import requests
-from eviction._drains.send.volumes import NodeVolumes
+from eviction._drains.send.volumes import NEEDS_PERMISSION, NodeVolumes
 from informer._core.errors import ApiError, is_gone
 from informer._core.timers import EARLY
 
@@ -57,6 +58,7 @@ class NodeReader:
         failures: The reads that have failed since the last successful read.
         emptied_at: Since when every read has found the node cordoned and without a pod that has to leave. Otherwise
             None.
+        volumes_progressed_at: When the empty node last had fewer volumes than ever before, or else `emptied_at`.
         attached: The names of the volumes that were attached to the empty node.
         volume_problem: Why `attached` may be wrong. Empty if it is reliable.
         has_checked_volumes: Whether the last read got as far as finding out which volumes are attached.
@@ -72,11 +74,13 @@ class NodeReader:
     stale: bool = True
     failures: requests.Failures = field(factory=requests.Failures)
     emptied_at: float | None = None
+    volumes_progressed_at: float = -math.inf
     attached: tuple[str, ...] = ()
     volume_problem: str = ""
     has_checked_volumes: bool = False
     detached: bool = False
     can_see_detach: bool = True
+    _fewest_attached: int | None = None  # since `emptied_at`
     _read_at: float = -math.inf
     _watches_were_live: bool = False  # when the last read began
     _cordon_times: list[float] = field(factory=list)
@@ -101,7 +105,8 @@ class NodeReader:
         if not (leaving or state.pending() or state.unreadable):
             if self.emptied_at is None or self.detached:
                 return now  # the node looks drained, which a read has to confirm
-            return self._next_poll_at(self.emptied_at, node_count)  # no informer watches the VolumeAttachments
+            due = self._next_poll_at(self.emptied_at, node_count)  # no informer watches the VolumeAttachments
+            return self._no_later_than(due, self.volumes_progressed_at + STALLED_SECONDS)
 
         if self._watches_were_live and watches_are_live:
             due = self._next_check_of_watches_at(leaving)
@@ -109,10 +114,14 @@ class NodeReader:
             waiting_since = min((pod.state_since for pod in leaving), default=self.emptied_at or now)
             due = self._next_poll_at(waiting_since, node_count)
         # No event announces that the last terminating pod has become unconfirmed, or is no longer waited for.
-        grace_ends_at = max((pod.grace_ends_at for pod in leaving), default=math.inf)
-        if state.unreachable and self._read_at + EARLY < grace_ends_at:
-            return min(due, grace_ends_at)
+        if state.unreachable and leaving:
+            due = self._no_later_than(due, max(pod.grace_ends_at for pod in leaving))
+            due = self._no_later_than(due, max(map(state.removal_expected_by, leaving)))
         return min(due, max(map(state.wait_ends_at, leaving), default=math.inf))
+
+    def _no_later_than(self, due: float, verdict_at: float) -> float:
+        """Bring a read forward to a time at which the drain may fail, so that it does not fail on outdated data."""
+        return min(due, verdict_at) if self._read_at + EARLY < verdict_at else due
 
     def _next_poll_at(self, waiting_since: float, node_count: int) -> float:
         """Return when to poll: after a second at first, and later after a tenth of the time spent waiting."""
@@ -167,6 +176,8 @@ class NodeReader:
         if self._was_replaced(node):
             problem = "the node was replaced by a new one of the same name"
             return evolve(report_pods(state, _now()), failed=True, problem=problem, requeue=Requeue.after(1))
+        if state.options.strict and self.volumes is not None:
+            await self.volumes.require_permission()
         if not node.spec.unschedulable:
             self.emptied_at = None  # new pods may have been scheduled
             if may_cordon:
@@ -187,7 +198,8 @@ class NodeReader:
         elif listed_blocking_pods or state.pending():
             self.emptied_at = None
         elif self.emptied_at is None:
-            self.emptied_at = _now()
+            self.emptied_at = self.volumes_progressed_at = _now()
+            self._fewest_attached = None
         return None
 
     def _was_replaced(self, node: Node) -> bool:
@@ -255,7 +267,7 @@ class NodeReader:
         if self.volumes is None:
             self.detached = True
             return
-        self.can_see_detach = not node.unreachable  # without a kubelet, nothing unmounts the volumes
+        self.can_see_detach = node.can_be_emptied
 
         # Prepare the report for the case that the requests fail, or that the deadline interrupts them.
         self.attached = self.attached or tuple(sorted(volume.name for volume in node.status.volumes_attached or ()))
@@ -272,14 +284,21 @@ class NodeReader:
             self._read_at = _now()
 
         self.attached = found.names
+        self._note_detachments(len(found.names))
         self.has_checked_volumes = True
-        self.detached = len(found.names) <= found.may_stay
-        self.volume_problem = ""
+        self.detached = not found.must_detach
+        self.volume_problem = found.problem
         if self.detached and self.state.options.strict and self.volumes.may_overlook_detaching:
             self.detached = self.can_see_detach = False
-            self.volume_problem = "volumes not checked: a strict drain needs permission to list volumeattachments"
-        elif found.names and found.claim_error is not None:
-            self.volume_problem = f"cannot tell the volumes of the pods that stay: {found.claim_error}"
+            self.volume_problem = f"volumes not checked: {NEEDS_PERMISSION}"
+
+    def _note_detachments(self, attached_count: int) -> None:
+        """Record a new minimum of attached volumes. A volume that comes and goes must not extend the wait forever."""
+        if self._fewest_attached is None:
+            self._fewest_attached = attached_count
+        elif attached_count < self._fewest_attached:
+            self._fewest_attached = attached_count
+            self.volumes_progressed_at = _now()
 
 
 def _now() -> float:

@@ -8,7 +8,8 @@ of its VolumeAttachment shows that the operation has finished. `NodeVolumes.atta
 2. Check which of them still exist (`_find_attached`).
 3. Leave out the volumes of the pods that stay on the node, such as DaemonSet pods (`_without_staying`).
 
-Without the RBAC permissions for these requests, the result is an estimate from the node's status.
+Without the RBAC permissions for these requests, the result is an estimate from the node's status. A strict drain accepts
+no estimate, so it checks its permission before it changes anything (`AttachmentFinder.require_permission`).
 """
 
 from __future__ import annotations
@@ -35,7 +36,11 @@ ATTACHMENTS: Final = Resource("storage.k8s.io", "v1", "volumeattachments", kind=
 CLAIMS: Final = Resource("", "v1", "persistentvolumeclaims", kind="PersistentVolumeClaim")
 VOLUMES: Final = Resource("", "v1", "persistentvolumes", kind="PersistentVolume", namespaced=False)
 
+NEEDS_PERMISSION: Final = "a strict drain needs permission to list volumeattachments"
+
 _NODES_AT_ONCE: Final = 4
+_PERMISSION_CHECK_SECONDS: Final = 2.0
+"""The longest time for which the check of that permission delays the cordon and the evictions."""
 _CSI_PREFIX: Final = "kubernetes.io/csi/"
 _NOT_WORTH_RETRYING: Final = (403, 404)
 
@@ -54,6 +59,18 @@ class AttachedVolumes:
     may_stay: int = 0
     claim_error: ApiError | None = None
 
+    @property
+    def must_detach(self) -> bool:
+        """Whether there are more volumes than the pods that stay can account for."""
+        return len(self.names) > self.may_stay
+
+    @property
+    def problem(self) -> str:
+        """Why `names` may include volumes of pods that stay. Empty if it cannot."""
+        if not self.names or self.claim_error is None:
+            return ""
+        return f"cannot tell the volumes of the pods that stay: {self.claim_error}"
+
 
 @define(eq=False)
 class AttachmentFinder:
@@ -63,6 +80,7 @@ class AttachmentFinder:
         client: Sends the requests.
         list_error: The 403 or 404 with which the last list failed. None if it succeeded.
         rejected_since: When the first of the consecutive rejected lists was requested.
+        permitted_at: When the last check of the permission passed, or None if none has.
         slots: Limits how many nodes check their volumes concurrently. Evictions have a separate limit, so they continue
             even if these requests hang.
     """
@@ -70,11 +88,35 @@ class AttachmentFinder:
     client: Client
     list_error: ApiError | None = None
     rejected_since: float = -math.inf
+    permitted_at: float | None = None
     slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(_NODES_AT_ONCE))
     _by_node: dict[str, set[str]] = field(factory=dict)
     _listed_at: float = -math.inf
     _warned: bool = False
     _lock: asyncio.Lock = field(factory=asyncio.Lock)
+    _permission_lock: asyncio.Lock = field(factory=asyncio.Lock)  # separate, so that no cordon waits for a full list
+
+    async def require_permission(self, *, since: float = -math.inf) -> None:
+        """Raise an `ApiError` if listing VolumeAttachments gets a 403, unless a check has passed since that time."""
+        if not self._has_passed_check(since):  # otherwise, do not queue behind the check of another node
+            async with self._permission_lock:
+                if not self._has_passed_check(since):
+                    await self._check_permission()
+
+    def _has_passed_check(self, since: float) -> bool:
+        return self.permitted_at is not None and self.permitted_at >= since
+
+    async def _check_permission(self) -> None:
+        """Send one small list. Any failure but a 403 passes, because it may be over once the node is empty."""
+        try:
+            async with asyncio.timeout(_PERMISSION_CHECK_SECONDS):
+                await self.volume_of("permission-check")
+        except TimeoutError:
+            pass
+        except ApiError as error:
+            if error.status == 403:
+                raise ApiError(f"{NEEDS_PERMISSION}: {error}", status=403, reason=error.reason) from None
+        self.permitted_at = asyncio.get_running_loop().time()
 
     async def names(self, node: str, *, since: float) -> set[str]:
         """Return the names of a node's VolumeAttachments, from a list that was requested after `since`.
@@ -146,6 +188,10 @@ class NodeVolumes:
         # A server that does not serve VolumeAttachments has none, unless a volume shows that a proxy sent the 404.
         return error.status == 403 or self.has_seen_attachments
 
+    async def require_permission(self) -> None:
+        """Raise an `ApiError` if listing VolumeAttachments is forbidden. This has to pass only once in each drain."""
+        await self._finder.require_permission(since=self._drain_began_at)
+
     def on_node(self, node: Node) -> None:
         """Remember the volumes in a node's status, because they disappear from it before they are detached."""
         attachments = _volumes_in_status(node).keys()
@@ -165,7 +211,7 @@ class NodeVolumes:
         async with self._finder.slots:
             attached = await self._find_attached(node)
             found = await self._without_staying(attached, node, state)
-        if self._has_listed or len(found.names) > found.may_stay:
+        if self._has_listed or found.must_detach:
             return found
         # An estimate is about to end the wait. The list's 403 or 404 may have been transient, so list once more.
         # The nodes without a known volume share one such list, so that a missing permission does not delay each of them.

@@ -118,9 +118,9 @@ async def test_volume_of_an_unreachable_node_fails_it(server: Simulation, api: A
 async def test_strict_drain_needs_to_list_attachments(
     server: Simulation, api: Any, detaches_after: float | None, limit: Any
 ) -> None:
-    """When a strict drain may not list VolumeAttachments, it should fail, because a volume may be detaching unseen."""
+    """When a strict drain loses the permission to list VolumeAttachments, it should fail, as a volume may be detaching."""
     server.pod(*server.nodes(1), detaches_after=detaches_after)
-    server.forbid(ATTACHMENTS)
+    server.later(0.1, server.forbid, ATTACHMENTS)
     assert "permission to list volumeattachments" in (await failed_node(api, strict=True, timeout=limit)).problem
     assert server.elapsed == pytest.approx(limit or 1, abs=0.5)
     assert (await drain(api, "n0", strict=True, wait_for_volumes=False)).done

@@ -133,3 +133,42 @@ async def test_nodes_share_the_repeated_list_of_attachments(server: Simulation, 
     server.faults.add(match("list", ATTACHMENTS), slow_rejection, times=None)
     await drain(api, nodes)
     assert len(server._list_requests(ATTACHMENTS)) == 2
+
+
+def detach_one_by_one(server: Simulation, count: int, interval: float) -> None:
+    server.nodes(1)
+    for number in range(1, count + 1):
+        server.later(number * interval, server.attach("n0", f"data-{number}", 0))
+
+
+@pytest.mark.parametrize(("count", "interval"), [(30, 5), (5, 118)])
+async def test_default_wait_lasts_while_volumes_detach(server: Simulation, api: Any, count: int, interval: int) -> None:
+    """When volumes detach one by one, less than two minutes apart, a drain without a timeout should wait for all."""
+    detach_one_by_one(server, count, interval)
+    assert (str(await drain(api, "n0")), server.attached) == ("n0: drained", {})
+
+
+async def test_default_wait_ends_after_the_last_detachment(server: Simulation, api: Any) -> None:
+    """When one volume stays after the others have detached, it should fail two minutes after it saw the last one go."""
+    detach_one_by_one(server, 10, 10)
+    server.attach("n0", "stuck", 0)
+    with pytest.raises(DrainError, match="1 volume still attached: stuck"):
+        await drain(api, "n0")
+    assert 100 + 120 < server.elapsed < 111 + 120
+
+
+async def test_volume_that_comes_and_goes_does_not_extend_the_wait(server: Simulation, api: Any) -> None:
+    """When a volume stays and a second one is attached and detached again and again, it should fail after two minutes."""
+    server.attach(*server.nodes(1), "stuck", 0)
+    for number in range(20):
+        server.later(5 + 30 * number, lambda name=f"data-{number}": server.later(15, server.attach("n0", name, 0)))
+    with pytest.raises(DrainError, match="stuck"):
+        await drain(api, "n0")
+    assert server.elapsed == pytest.approx(120)
+
+
+async def test_explicit_volume_timeout_is_a_total(server: Simulation, api: Any) -> None:
+    """When volumes keep detaching, it should still end the wait at the caller's `volume_timeout`."""
+    detach_one_by_one(server, 30, 5)
+    node = (await drain(api, "n0", volume_timeout=120)).nodes["n0"]
+    assert (bool(node.volumes), server.elapsed) == (True, pytest.approx(120))
