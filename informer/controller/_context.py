@@ -577,6 +577,13 @@ class Context:
         - A shared apply that would drop an item of another reconciled object, or of another client in someone else's
           object.
 
+        All controllers of a `Manager` have the same field manager. Without `shared=True`, an apply therefore raises
+        ValueError in these cases:
+
+        - It goes to the object being reconciled, and would remove content that another object's reconcile has applied.
+        - It goes to the object being reconciled or has only metadata, and would remove a field of such an apply by
+          another controller. This check relies on memory, so after a restart one removal can come before the error.
+
         When an old version is removed from a CRD, the API server rejects every apply to an object whose `managedFields`
         still refer to that version. The call repairs those entries and then retries. To do so, it needs either an
         informer for the kind or the RBAC verb `get`.
@@ -590,9 +597,10 @@ class Context:
                 False also removes an existing reference to the object being reconciled, if the operator has set it.
             adopt: True takes over an existing object that is not the operator's own. Otherwise such an object stays
                 unchanged and the call raises ValueError, except that `shared=True` without `adopt` adds its fields to
-                any object, as long as that overwrites no field of another manager. Such an apply does restore a field
-                that it alone has set since the operator started, and changes a value other than an atomic list that it
-                has in common only with other reconciles. True is also required to become the first owner of an
+                any object, as long as that overwrites no field of another manager. Such an apply does overwrite a
+                field that it has set since the operator started, or has in common with other reconciles, unless anyone
+                else had set that field too. The same rule protects another reconciled object's child.
+                True is also required to become the first owner of an
                 object that has shared fields of other reconciles, and, with `owned=False`, to replace the fields of
                 another reconciled object's child.
             shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute
@@ -617,8 +625,9 @@ class Context:
                 checks and the write in each of 20 attempts.
             NotLeaderError: This process has lost the Lease, or may have lost it.
             ValueError: The name or namespace is missing, the object is someone else's or belongs to another controller,
-                its owner is in another namespace, or `shared` and `take_fields_of` are combined. Also raised if the
-                object being reconciled was applied as another object's child, and this apply would remove those fields.
+                its owner is in another namespace, or `shared` and `take_fields_of` are combined. Also raised in the cases
+                above, and if a body without `spec.replicas` would scale a Deployment, StatefulSet, ReplicaSet or
+                ReplicationController down to one pod, unless the apply is shared.
             RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
                 is about to be garbage collected.
         """

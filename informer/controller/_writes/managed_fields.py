@@ -93,8 +93,12 @@ def _paths(fields: Mapping[str, Any], parent: FieldPath) -> Iterator[FieldPath]:
 
 def field_text(path: FieldPath) -> str:
     """Return the names in a path, for a message. It omits the keys of list items, which are values of the object."""
-    names = (step.removeprefix("f:") for step in path if step.startswith("f:"))
-    return path_text(name if may_quote_key(name) else MASK for name in names)
+    return names_text(step.removeprefix("f:") for step in path if step.startswith("f:"))
+
+
+def names_text(names: Iterable[str | int]) -> str:
+    """Format a path for a message, without the keys of maps that may be secret."""
+    return path_text(name if may_quote_key(str(name)) else MASK for name in names)
 
 
 def with_fields(entry: Entry, paths: Collection[FieldPath]) -> Entry:

@@ -7,18 +7,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from typing import Any
+from unittest import mock
 
 import pytest
 import pytest_asyncio
 
 from informer import KubeObject, Resource
+from informer._client.http import single_request
 from informer.controller import Context, Manager, RetryError
-from informer.resources import NAMESPACES
+from informer.resources import DEPLOYMENTS, NAMESPACES, STATEFUL_SETS
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, owners, reference
 from tests.controller.writes.test_races import ACCOUNTS, Scene, with_data
+from tests.sending import request
 
 MARKER = "kube-informer/applied-by"
 NAME_ONLY = {"metadata": {"name": "c"}}
@@ -30,7 +33,7 @@ every_cache = pytest.mark.parametrize(
 
 @pytest_asyncio.fixture
 async def scene(server) -> AsyncIterator[Scene]:
-    for resource in (ACCOUNTS, NAMESPACES):
+    for resource in (ACCOUNTS, DEPLOYMENTS, NAMESPACES, STATEFUL_SETS):
         server.add_resource(resource)
     async with server.api_client() as api:
         yield await Scene(api, WEBSITES, "shop").create_parents()
@@ -256,3 +259,258 @@ async def test_namespaced_child_of_a_predecessor_is_awaited(scene: Scene) -> Non
     with pytest.raises(RetryError, match="still belongs to an earlier"):
         await scene.apply("a", CONFIG_MAPS, with_data(a="1"), adopt=True, take_fields_of=["user"])
     assert (await scene.patch(CONFIG_MAPS, metadata={"finalizers": None}))["data"] == {"a": "earlier"}
+
+
+# ---------------------------------------------------------------------- shared applies
+
+
+@pytest.mark.parametrize("cached", [[CONFIG_MAPS], []], ids=["cached", "no cache"])
+async def test_new_value_replaces_an_edit_of_a_held_key(scene: Scene, cached: list[Resource]) -> None:
+    """When a person has edited the key that a shared apply has set in a user's object, a new value should be stored."""
+    await scene.create(CONFIG_MAPS, data={"theirs": "1"})
+    async with scene.reconciling("a", *cached) as context:
+        await context.apply(CONFIG_MAPS, with_data(mine="1"), shared=True)
+        await scene.patch(CONFIG_MAPS, data={"mine": "edited"})
+        with mock.patch.object(single_request, "request", wraps=request) as sent:
+            await context.apply(CONFIG_MAPS, with_data(mine="2", more="1"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"theirs": "1", "mine": "2", "more": "1"}
+    assert sent.call_count <= 4
+
+
+@pytest.mark.parametrize("options", [{}, {"adopt": False}], ids=str)
+async def test_shared_apply_keeps_the_fields_of_another_parents_child(scene: Scene, options: Any) -> None:
+    """When a shared apply would change a field of another parent's child, it should raise, unless it adopts the field."""
+    await scene.apply("b", CONFIG_MAPS, with_data(b="1"))
+    with pytest.raises(ValueError, match=r"child of another object.* has set data\.b\. Leave .* adopt=True"):
+        await scene.apply("a", CONFIG_MAPS, with_data(a="1", b="2"), shared=True, **options)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"b": "1"}
+    await scene.apply("a", CONFIG_MAPS, with_data(a="1"), shared=True, **options)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "1", "b": "1"}
+    await scene.apply("a", CONFIG_MAPS, with_data(a="1", b="2"), shared=True, adopt=True)
+    stored = await scene.get(CONFIG_MAPS)
+    assert (stored["data"], owners(stored)) == ({"a": "1", "b": "2"}, ["b"])
+
+
+async def test_held_key_of_a_child_is_restored_until_its_parent_applies_it(scene: Scene) -> None:
+    """When a shared key in another parent's child is changed, it should revert a person's edit, but not the parent's."""
+    await scene.apply("b", CONFIG_MAPS, with_data(b="1"))
+    async with scene.reconciling("a") as context:
+        await context.apply(CONFIG_MAPS, with_data(key="a"), shared=True)
+        await scene.patch(CONFIG_MAPS, data={"key": "edited"})
+        assert (await context.apply(CONFIG_MAPS, with_data(key="a"), shared=True))["data"]["key"] == "a"
+        await scene.apply("b", CONFIG_MAPS, with_data(b="1", key="b"))
+        with pytest.raises(ValueError, match="child of another object"):
+            await context.apply(CONFIG_MAPS, with_data(key="a"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"b": "1", "key": "b"}
+
+
+async def test_shared_apply_keeps_a_child_that_is_adopted_meanwhile(scene: Scene) -> None:
+    """When another parent adopts the operator's object unseen by the cache, a shared apply should keep its fields."""
+    await scene.apply("a", CONFIG_MAPS, with_data(key="1"), owned=False)
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        with (
+            scene.before_writes(lambda: scene.apply("b", CONFIG_MAPS, with_data(key="b"))),
+            pytest.raises(ValueError, match="child of another object"),
+        ):
+            await context.apply(CONFIG_MAPS, with_data(key="a"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"key": "b"}
+
+
+@pytest.mark.parametrize("has_applied_it_too", [False, True])
+async def test_shared_apply_keeps_a_value_that_was_patched(scene: Scene, has_applied_it_too: bool) -> None:
+    """When the operator has patched a value into a user's object for another parent, a shared apply should keep it."""
+    await scene.create(CONFIG_MAPS, data={"theirs": "1"})
+    async with scene.reconciling_all("ab") as (first, second):
+        await second.patch_object(CONFIG_MAPS, "c", {"data": {"key": "b"}})
+        if has_applied_it_too:
+            await first.apply(CONFIG_MAPS, with_data(key="b"), shared=True)
+        with pytest.raises(ValueError, match=r"may only add fields, but the field manager 'test' has set data\.key"):
+            await first.apply(CONFIG_MAPS, with_data(key="a"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"]["key"] == "b"
+
+
+@pytest.mark.parametrize("is_child", [False, True], ids=["a user's object", "a parent's child"])
+async def test_all_parents_can_change_a_common_value(scene: Scene, is_child: bool) -> None:
+    """When all parents apply one key to an object that is not theirs, each of them should be able to change it first."""
+    await (scene.apply("b", CONFIG_MAPS, with_data(x="1")) if is_child else scene.create(CONFIG_MAPS, data={"x": "1"}))
+    for version, parents in (("1", "ab"), ("2", "ab"), ("3", "ba")):
+        for parent in parents:
+            await scene.apply(parent, CONFIG_MAPS, with_data(version=version), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"x": "1", "version": "3"}
+
+
+async def test_shared_apply_keeps_a_value_without_a_manager(scene: Scene) -> None:
+    """When a user's object has no `managedFields`, a shared apply should raise until a person hands the object over."""
+    await scene.create(CONFIG_MAPS, data={"key": "theirs"})
+    await scene.patch(CONFIG_MAPS, metadata={"managedFields": [{}]})
+    with pytest.raises(ValueError, match="'before-first-apply' has set") as refusal:
+        await scene.apply("a", CONFIG_MAPS, with_data(key="a"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"key": "theirs"}
+    await hand_over(scene, refusal.value)
+    await scene.apply("a", CONFIG_MAPS, with_data(key="a"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"key": "a"}
+
+
+# ---------------------------------------------------------------------- two controllers
+
+
+@pytest.mark.parametrize(
+    "fields", [lambda name: labelled("a", **{name: "1"}), lambda name: labelled("a") | {"spec": {name: 1}}]
+)
+async def test_two_controllers_keep_their_fields_of_the_reconciled_object(scene: Scene, fields: Any) -> None:
+    """When two controllers apply different fields to the object that they reconcile, the second should raise."""
+    async with controllers(scene, scene.parents) as (first, second):
+        await first.apply("a", scene.parents, fields("first"))
+        before = await scene.get(scene.parents, "a")
+        for _ in range(2):
+            with pytest.raises(ValueError, match=r"remove \S+\.first .* the controller parents .* Pass shared=True"):
+                await second.apply("a", scene.parents, fields("second"))
+            await first.run("a", lambda _: asyncio.sleep(0))  # it returns early, because it has nothing to do
+        assert await scene.get(scene.parents, "a") == before
+        await second.apply("a", scene.parents, fields("second"), shared=True)
+        await first.apply("a", scene.parents, fields("first"))
+    stored = await scene.get(scene.parents, "a")
+    assert {"first", "second"} <= {*stored["metadata"].get("labels", ()), *stored["spec"]}
+
+
+@pytest.mark.parametrize("options", [{}, {"owned": False}, {"owned": False, "adopt": True}], ids=str)
+async def test_two_controllers_keep_their_labels(scene: Scene, options: Any) -> None:
+    """When two controllers apply different labels to an object at the same time, exactly one of them should raise."""
+    async with controllers(scene, scene.parents) as (first, second):
+        results = await asyncio.gather(
+            first.apply("a", CONFIG_MAPS, labelled(first="1"), **options),
+            second.apply("a", CONFIG_MAPS, labelled(second="1"), **options),
+            return_exceptions=True,
+        )
+    result, error = sorted(results, key=lambda one: isinstance(one, ValueError))
+    assert str(error).endswith("Pass shared=True")
+    assert (await scene.get(CONFIG_MAPS))["metadata"]["labels"] == result.metadata.labels
+
+
+async def test_two_controllers_can_write_a_whole_table(scene: Scene) -> None:
+    """When two controllers each apply a whole table, the last one should be stored."""
+    async with controllers(scene, scene.parents) as (first, second):
+        for controller, table in ((first, {"x": "1"}), (second, {"y": "1"}), (first, {"z": "1"})):
+            assert (await controller.apply("a", CONFIG_MAPS, with_data(**table), owned=False))["data"] == table
+
+
+async def test_one_controller_can_change_its_labels(scene: Scene) -> None:
+    """When reconciles of one controller apply different labels to an object, the last one should be stored."""
+    async with controllers(scene, CONFIG_MAPS) as (parents, _):
+        for parent in "aba":
+            result = await parents.apply(parent, CONFIG_MAPS, labelled(**{parent: "1"}), owned=False)
+            assert result.metadata.labels == {parent: "1"}
+
+
+async def test_object_can_pass_to_another_selector(scene: Scene) -> None:
+    """When an object passes from one controller's selector to another's, the second should replace the first's fields."""
+    async with managing(nullcontext(scene.api)) as manager:
+        by_tier = {tier: Stepped(manager, scene, CONFIG_MAPS, tier, label_selector=f"tier={tier}") for tier in "xy"}
+        await scene.create(CONFIG_MAPS)
+        for tier in "xyx":
+            await scene.patch(CONFIG_MAPS, **labelled(tier=tier))
+            assert (await by_tier[tier].apply("c", CONFIG_MAPS, with_data(**{tier: "1"})))["data"] == {tier: "1"}
+
+
+@pytest.mark.parametrize("how", ["in a new release", "after a write", "after a deletion", "after a refusal"])
+async def test_apply_can_move_to_another_controller(scene: Scene, how: str) -> None:
+    """When a controller has stopped applying its labels, another controller should be able to replace them."""
+    await scene.create(CONFIG_MAPS, **labelled(user="1"))
+    options = {"owned": False, "adopt": True}
+    async with AsyncExitStack() as stack:
+        parents, maps = await stack.enter_async_context(controllers(scene, CONFIG_MAPS))
+        if how == "after a refusal":
+            with pytest.raises(ValueError, match="has not made it"):
+                await parents.apply("a", CONFIG_MAPS, labelled(old="1"))
+        else:
+            await parents.apply("a", CONFIG_MAPS, labelled(old="1"), **options)
+        if how == "in a new release":
+            await stack.aclose()
+            _, maps = await stack.enter_async_context(controllers(scene, CONFIG_MAPS))
+        elif how == "after a write":
+            await parents.run("a", lambda context: context.patch({"spec": {"phase": "Done"}}))
+        elif how == "after a deletion":
+            await scene.delete(scene.parents, "a")
+        result = await maps.apply("c", CONFIG_MAPS, labelled(new="1"))
+    assert result.metadata.labels == {"user": "1", "new": "1"}
+
+
+# ---------------------------------------------------------------------- replicas
+
+
+def workload(**spec: Any) -> dict[str, Any]:
+    """Return a workload whose pods are never scheduled."""
+    pod = {"containers": [{"name": "web", "image": "web"}], "nodeSelector": {"absent": "yes"}}
+    template = {"metadata": {"labels": {"app": "c"}}, "spec": pod}
+    return NAME_ONLY | {"spec": {"selector": {"matchLabels": {"app": "c"}}, "template": template, **spec}}
+
+
+async def replicas(scene: Scene, resource: Resource = DEPLOYMENTS) -> int:
+    return (await scene.get(resource))["spec"].get("replicas", 1)
+
+
+@asynccontextmanager
+async def deploying(scene: Scene, cache: Any, resource: Resource = DEPLOYMENTS) -> AsyncIterator[Stepped]:
+    """Start an operator whose informer of workloads has these options, or that has no such informer."""
+    async with managing(nullcontext(scene.api)) as manager:
+        if cache is not None:
+            await manager.factory.informer(resource, namespace=scene.namespace, **cache).wait_for_sync()
+        yield Stepped(manager, scene, scene.parents, "parents")
+
+
+@pytest.mark.parametrize("cache", [{}, {"managed_fields": False}, {"metadata_only": True}, None], ids=str)
+@pytest.mark.parametrize("options", [{}, {"owned": False}, {"owned": False, "adopt": True}], ids=str)
+async def test_omitted_replicas_stop_no_pod(scene: Scene, cache: Any, options: Any) -> None:
+    """When a body stops setting `replicas`, it should raise, until a shared apply has set the present value."""
+    await scene.apply("a", DEPLOYMENTS, workload(replicas=5), **options)
+    async with deploying(scene, cache) as parents:
+        for body in (workload(), workload(replicas=None)):
+            with pytest.raises(ValueError, match="from 5 pods to one.* set replicas to 1.* with shared=True"):
+                await parents.apply("a", DEPLOYMENTS, body, **options)
+        await parents.apply("a", DEPLOYMENTS, NAME_ONLY | {"spec": {"replicas": 5}}, shared=True)
+        await parents.apply("a", DEPLOYMENTS, workload(), **options)
+    assert await replicas(scene) == 5
+
+
+@pytest.mark.parametrize("resource", [DEPLOYMENTS, STATEFUL_SETS], ids=str)
+async def test_one_replica_can_be_asked_for(scene: Scene, resource: Resource) -> None:
+    """When omitting `replicas` has raised, `replicas: 1` should scale the workload down."""
+    async with deploying(scene, {}, resource) as parents:
+        await parents.apply("a", resource, workload(replicas=3))
+        with pytest.raises(ValueError, match="from 3 pods to one"):
+            await parents.apply("a", resource, workload())
+        await parents.apply("a", resource, workload(replicas=1))
+    assert await replicas(scene, resource) == 1
+
+
+@pytest.mark.parametrize(("applied", "scaled", "expected"), [(0, None, 1), (1, None, 1), (5, 7, 7)])
+@pytest.mark.parametrize("cache", [{}, None], ids=["cached", "no cache"])
+async def test_replicas_can_be_omitted(scene: Scene, cache: Any, applied: int, scaled: Any, expected: int) -> None:
+    """When a workload has at most one pod, or an autoscaler has scaled it, a body should be able to omit `replicas`."""
+    async with deploying(scene, cache) as parents:
+        await parents.apply("a", DEPLOYMENTS, workload(replicas=applied))
+        if scaled:
+            await scene.scale(DEPLOYMENTS, scaled)
+        await parents.apply("a", DEPLOYMENTS, workload())
+    assert await replicas(scene) == expected
+
+
+async def test_taken_replicas_stop_no_pod(scene: Scene) -> None:
+    """When `take_fields_of` would remove `replicas`, it should raise, until a shared apply has set the present value."""
+    await scene.create(DEPLOYMENTS, **workload(replicas=5))
+    async with deploying(scene, {}) as parents:
+        with pytest.raises(ValueError, match="from 5 pods to one"):
+            await parents.apply("a", DEPLOYMENTS, workload(), adopt=True, take_fields_of=["user"])
+        await parents.apply("a", DEPLOYMENTS, NAME_ONLY | {"spec": {"replicas": 5}}, shared=True)
+        await parents.apply("a", DEPLOYMENTS, workload(), adopt=True, take_fields_of=["user"])
+    assert await replicas(scene) == 5
+
+
+@pytest.mark.parametrize("options", [{}, {"owned": False, "adopt": True}], ids=str)
+async def test_body_that_never_had_replicas_needs_no_read(scene: Scene, options: Any) -> None:
+    """When a body without `replicas` is applied again and no informer has the workload, it should send one request."""
+    async with scene.reconciling("a") as context:
+        await context.apply(DEPLOYMENTS, workload(paused=True), **options)
+        with mock.patch.object(single_request, "request", wraps=request) as sent:
+            await context.apply(DEPLOYMENTS, workload(paused=True), **options)
+    assert sent.call_count == 1

@@ -56,6 +56,10 @@ class Scene:
     async def patch(self, resource: Resource, name: str = "c", **content: Any) -> Any:
         return await self._send("PATCH", resource, name, body=content, content_type=MERGE)
 
+    async def scale(self, resource: Resource, replicas: int) -> None:
+        path = f"{resource.path(self.namespace, 'c')}/scale"
+        await request(self.api, "PATCH", path, body={"spec": {"replicas": replicas}}, content_type=MERGE, timeout=60)
+
     async def delete(self, resource: Resource, name: str = "c") -> Any:
         return await self._send("DELETE", resource, name)
 

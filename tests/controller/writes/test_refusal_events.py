@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from tests.controller.operating import CONFIG_MAPS, EVENTS, WEBSITES, config_map, once, operating, reference, website
+from tests.controller.writes.test_someone_elses_objects import for_sibling
 
 
 @pytest.fixture(autouse=True)
@@ -63,3 +64,25 @@ async def test_refusal_is_a_plain_value_error(server):
     with pytest.raises(ValueError, match="someone else") as caught:
         await once(server, lambda _, context: context.delete(CONFIG_MAPS, "c"))
     assert caught.type is ValueError
+
+
+@pytest.mark.parametrize(
+    ("maker", "options", "phrase"),
+    [
+        (None, {}, "belongs to someone else"),
+        (None, {"shared": True}, "has a field that someone else has set"),
+        ({}, {"owned": False}, "was applied for another object"),
+        ({}, {"shared": True}, "has a field that someone else has set"),
+        ({"shared": True}, {}, "is shared by other objects"),
+    ],
+    ids=str,
+)
+async def test_refused_apply(server, maker, options, phrase):
+    """When an apply meets what a user or another parent has made, it should give the reason without naming them."""
+    theirs = config_map(namespace="shop") | {"data": {"a": "theirs"}}
+    if maker is None:
+        server.create(CONFIG_MAPS, theirs)
+    else:
+        await for_sibling(server, lambda context: context.apply(CONFIG_MAPS, theirs, **maker))
+    cause = await cause_in_event(server, lambda context: context.apply(CONFIG_MAPS, config_map(), **options))
+    assert cause == f"ValueError (configmaps.v1 c {phrase})"

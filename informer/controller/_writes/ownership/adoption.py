@@ -153,15 +153,6 @@ def require_not_shared(reconcile: ReconcileWriter, resource: Resource, obj: Kube
         )
 
 
-def field_conflict(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, conflict: str) -> ValueError:
-    """Return the error for a shared apply that would overwrite another manager's field in someone else's object."""
-    return Refusal(resource, obj.key, "has a field that someone else has set").error(
-        f"{resource} {obj.key} exists and this operator has not made it, so shared=True may only add fields: {conflict}."
-        " Leave those fields out, or pass adopt=True to overwrite them."
-        f" To make it the operator's own, run: {hand_over_command(reconcile, resource, obj)}"
-    )
-
-
 async def require_reusable(
     reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, wanted: Sequence[Reference]
 ) -> None:

@@ -12,17 +12,18 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
+from enum import Enum, auto
 from typing import Any
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._writes.managed_fields import (
-    FieldPath,
     applied_fields,
     applied_paths,
     entries,
     fields_of,
     manager_name,
+    owner_uids,
 )
 from informer.controller._writes.ownership.owner_references import controller_of, references_of
 from informer.controller._writes.reconcile_writer import ReconcileWriter
@@ -42,6 +43,19 @@ _TAGS = {("f:metadata", "f:labels"), ("f:metadata", "f:annotations"), ("f:metada
 """The fields that controllers add to the objects of users."""
 _NAMESPACE_NAME = ("f:metadata", "f:labels", "f:kubernetes.io/metadata.name")
 """A Namespace has no content, but the server attributes this label to the client that has created it with a POST."""
+
+
+class Standing(Enum):
+    """What one state of an object shows about whose it is."""
+
+    ABSENT = auto()
+    """The object is unknown, or is assumed not to exist."""
+    RECONCILED_OR_CHILD = auto()
+    OTHER_PARENTS_CHILD = auto()
+    OWN = auto()
+    """The object has lasting evidence that it is the operator's own."""
+    UNPROVEN = auto()
+    """The object is someone else's, or is ours only until another client adds a field."""
 
 
 def creator_name(reconcile: ReconcileWriter) -> str:
@@ -64,6 +78,25 @@ def is_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> b
     if is_reconciled_or_its_child(reconcile, obj):
         return True
     return has_lasting_evidence(reconcile, resource, obj) or _has_only_our_fields(reconcile, obj)
+
+
+def standing(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject | None) -> Standing:
+    """Return what a state of an object shows about whose it is."""
+    if obj is None:
+        return Standing.ABSENT
+    if is_reconciled_or_its_child(reconcile, obj):
+        return Standing.RECONCILED_OR_CHILD
+    if is_other_parents_child(reconcile, obj):
+        return Standing.OTHER_PARENTS_CHILD
+    return Standing.OWN if has_lasting_evidence(reconcile, resource, obj) else Standing.UNPROVEN
+
+
+def is_other_parents_child(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether the operator has applied or created an object with a controller other than the reconciled one."""
+    controller = controller_of(references_of(obj))
+    if controller is None or controller["uid"] == reconcile.uid:
+        return False
+    return controller["uid"] in owner_uids(obj, {reconcile.writer.name, creator_name(reconcile)})
 
 
 def is_reconciled_or_its_child(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
@@ -168,28 +201,6 @@ def _predates_its_fields(obj: KubeObject) -> bool:
     """
     created = obj["metadata"].get("creationTimestamp") or ""
     return all(entry["time"] > created for entry in entries(obj) if entry.get("time"))
-
-
-def co_owned_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -> frozenset[FieldPath]:
-    """Return the fields that a field manager has applied, and that another client has set to the same value."""
-    ours = {reconcile.writer.name, creator_name(reconcile), *contributors(reconcile, obj)}
-    theirs = {path for entry in entries(obj) if entry.get("manager") not in ours for path in fields_of(entry)}
-    return frozenset(theirs & applied_paths(obj, manager))
-
-
-def common_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -> set[FieldPath]:
-    """Return the fields that a contribution has in common with other contributions, and that no other client owns."""
-    others = applied_paths(obj, *(contributors(reconcile, obj) - {manager}))
-    return (applied_paths(obj, manager) & others) - co_owned_fields(reconcile, obj, manager)
-
-
-def taken_fields(before: KubeObject, after: KubeObject, manager: str) -> set[FieldPath]:
-    """Return the fields that the other field managers have lost through one manager's apply."""
-
-    def fields_of_others(obj: KubeObject) -> set[FieldPath]:
-        return {path for entry in entries(obj) if entry.get("manager") != manager for path in fields_of(entry)}
-
-    return fields_of_others(before) - fields_of_others(after)
 
 
 async def mark(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:

@@ -29,7 +29,7 @@ from informer.controller._writes.record.fights import WriteFight, spec_revision
 from informer.controller._writes.record.hot_loops import HotLoopDetector
 from informer.controller._writes.record.markers import MARKERS, MIN_REQUEST_SECONDS, MarkerCheck, MarkerChecks
 from informer.controller._writes.record.pool import Pool
-from informer.controller._writes.send.results import Write
+from informer.controller._writes.send.results import AppliedPart, Write
 
 FIGHT_SECONDS = 60.0
 """A write that must be repeated within this time is part of a fight. It is also the longest backoff in a fight."""
@@ -65,7 +65,8 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
             one request instead of three.
         not_taken: For an apply, a hash of the fields that `take_fields_of` had to leave with their field managers.
         name_only: For an apply, whether its body had only a name, so that it says nothing about who owns the object.
-        co_owned: For a shared apply, the fields that another client owned too, and that it must therefore not restore.
+        held: For a shared apply, the fields that it may take back. See `ownership/shared_fields.py`.
+        holds_all: For a shared apply, whether `held` has all of its fields.
         futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
             it failed to change.
         pool: For a create with `generateName`, the objects that were made from the same body.
@@ -80,7 +81,8 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
     uncached: KubeObject | None = None
     not_taken: int = 0
     name_only: bool = False
-    co_owned: frozenset[FieldPath] = frozenset()
+    held: frozenset[FieldPath] = frozenset()
+    holds_all: bool = False
     futile_on: int | None = None
     pool: Pool | None = None
     markers: MarkerCheck | None = None
@@ -123,6 +125,7 @@ class History:
         collection_deadlines: For the uid of each dependent of the reconciled object's deleted predecessor, the time
             from which it causes a warning, or infinity once it has. See `ownership/adoption.py`.
         left_uids: The objects that a finalizer's delete has left with a warning, because they are someone else's.
+        parts: The recorded applies that are parts, which this keeps alive in `Writer.parts`. See `ownership/parts.py`.
         new_creates: The creates of the running reconcile.
         unseen_creates: The creates of earlier reconciles that a cache lacked when the running reconcile began.
     """
@@ -137,6 +140,7 @@ class History:
     saved_owners: str | None = None
     collection_deadlines: dict[str, float] = Factory(dict)
     left_uids: set[str] = Factory(set)
+    parts: dict[WriteId, AppliedPart] = Factory(dict)
     new_creates: list[Write] = Factory(list)
     unseen_creates: list[Write] = Factory(list)
     _owners: dict[tuple[str, str], None] = Factory(dict)  # an ordered set of (object's uid, owner's uid)
@@ -287,6 +291,7 @@ class History:
         self._retried_stage = _stage(obj) if is_retried else None
         if self._has_written:
             self._earlier = self._current
+        self.parts = {write_id: part for write_id, part in self.parts.items() if write_id in self._earlier}
         self._current = {}
         self._has_written = False
         self.hot_loop.evidence = []

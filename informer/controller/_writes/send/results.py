@@ -1,4 +1,4 @@
-"""What is remembered about a completed write until the caches have seen it."""
+"""What is remembered about a write, for the other reconciles of the `Manager`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from attrs import frozen
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer._core.versions import is_older
+from informer.controller._writes.managed_fields import Path
 
 type ObjectId = tuple[str, str, str]
 """The API group, plural and key of an object. It has no API version, because all versions show the same object."""
@@ -33,6 +34,21 @@ class LastWrite(NamedTuple):
     def is_visible_in(self, state: KubeObject) -> bool:
         """Return whether a state of the object is the result of this write, or is newer."""
         return self.version == state.resource_version or is_older(self.version, state.resource_version)
+
+
+@frozen
+class AppliedPart:
+    """The fields that one controller applies to an object. See `ownership/parts.py`.
+
+    Attributes:
+        controller: The name of the controller.
+        key: The key that the controller reconciles when it makes the apply.
+        fields: The paths of the fields.
+    """
+
+    controller: str
+    key: str
+    fields: frozenset[Path]
 
 
 @frozen

@@ -33,7 +33,7 @@ from informer.controller._leaderelection.elector import Leadership
 from informer.controller._writes.events import EventRecorder
 from informer.controller._writes.send.kinds import KindLookup
 from informer.controller._writes.send.request import Request
-from informer.controller._writes.send.results import LastWrite, ObjectId, object_id
+from informer.controller._writes.send.results import AppliedPart, LastWrite, ObjectId, object_id
 
 _log = logging.getLogger("informer.controller")
 
@@ -64,6 +64,7 @@ class Writer:
         blocking_rejected_at: When the server last rejected `blockOwnerDeletion`. `BlockOwnerDeletion` maintains this.
         readers: The readers of the models that were passed to `Context.get` or `Context.edit`.
         discovery: The discovery documents that `Context.resource_for` has read.
+        parts: The last part that was applied to each object, for as long as its key's `History` records that apply.
     """
 
     api: Transport
@@ -81,6 +82,7 @@ class Writer:
     blocking_rejected_at: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
     readers: dict[tuple[Resource, type], Reader[Any]] = Factory(dict)
     discovery: DiscoveryCache = Factory(lambda self: DiscoveryCache(self.api), takes_self=True)
+    parts: WeakValueDictionary[ObjectId, AppliedPart] = Factory(WeakValueDictionary)
     _turns: WeakValueDictionary[tuple[str, ObjectId], asyncio.Lock] = Factory(WeakValueDictionary)
     _warned: set[object] = Factory(set)
 

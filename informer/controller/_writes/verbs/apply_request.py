@@ -8,8 +8,16 @@ from __future__ import annotations
 from typing import Any
 
 from informer._core.objects import KubeObject
+from informer.controller._writes.managed_fields import entries
 from informer.controller._writes.ownership.owner_references import Reference, controller_of, references_of
-from informer.controller._writes.ownership.provenance import MARKER_ANNOTATION, creator_name, owns_marker, sets_no_field
+from informer.controller._writes.ownership.provenance import (
+    MARKER_ANNOTATION,
+    creator_name,
+    is_default_account,
+    lacks_marker,
+    owns_marker,
+    sets_no_field,
+)
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.send.results import object_id
@@ -52,6 +60,37 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
     return Request.apply(type_meta | body, manager, force=force)
 
 
+async def dry_run_with_force(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> KubeObject | None:
+    """Return the object as an attempt with force would leave it, or None if it no longer exists."""
+    request = await apply_request(reconcile, spec, attempt, force=True)
+    return await reconcile.writer.dry_run(spec.resource, spec.key, request)
+
+
+# ---------------------------------------------------------------------- the marker
+
+
+def must_mark_afterwards(reconcile: ReconcileWriter, spec: ApplySpec, obj: KubeObject) -> bool:
+    """Return whether contributions have made an object, and nothing would show that after a person's edit."""
+    if not spec.shared or spec.adopt or spec.mode is OwnershipMode.RELEASE:
+        return False
+    return not is_default_account(spec.resource, obj) and lacks_marker(reconcile, spec.resource, obj)
+
+
+async def would_look_like_creation(reconcile: ReconcileWriter, spec: ApplySpec, base: KubeObject) -> bool:
+    """Return whether a contribution would be the first field of an existing object, in the second of its creation.
+
+    The server records times to the second, so `must_mark_afterwards` would take that object for one that we have created.
+    """
+    if spec.mode is not OwnershipMode.CONTRIBUTION or entries(base):
+        return False
+    if is_default_account(spec.resource, base):
+        return False
+    if reconcile.observed.may_lack_managed_fields(spec.resource, base):
+        return False  # every object looks empty, so every apply would need a dry run
+    result = await dry_run_with_force(reconcile, spec, Attempt(spec.body, spec.body, base, base))
+    return result is not None and must_mark_afterwards(reconcile, spec, result)
+
+
 def _marks_reconciled_kind(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
     """Return whether the marker must tell this apply from those that the object's own reconcile makes.
 
@@ -82,7 +121,7 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
         return base is None
     if spec.mode not in {OwnershipMode.GIVEN_OWNERS, OwnershipMode.UNOWNED}:
         return False  # the controller reference identifies the object, or it does not matter whose it is
-    if reconcile.is_reconciled(spec.resource, spec.key):
+    if spec.is_reconciled:
         return False
     metadata = spec.body["metadata"]
     has_labels_or_annotations = bool(metadata.get("labels") or metadata.get("annotations"))

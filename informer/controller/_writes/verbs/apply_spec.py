@@ -53,6 +53,7 @@ class ApplySpec:
         key: The key of the object.
         body: The encoded body, with the namespace filled in and a Secret's `stringData` moved into `data`.
         mode: What the apply claims.
+        is_reconciled: Whether the object is the one being reconciled.
         adopt: Whether the caller has passed `adopt=True`.
         shared: Whether the field manager is that of the reconciled object.
         manager: The field manager.
@@ -65,6 +66,7 @@ class ApplySpec:
     key: str
     body: Mapping[str, Any]
     mode: OwnershipMode
+    is_reconciled: bool
     adopt: bool
     shared: bool
     manager: str
@@ -100,20 +102,52 @@ class ApplySpec:
         if (resource.group, resource.plural) == ("", "secrets"):
             _move_string_data(body)
 
+        is_reconciled = reconcile.is_reconciled(resource, key)
         if owned and not shared and should_be_owned(reconcile, resource, key, metadata):
             mode = OwnershipMode.CONTROLLER
         else:
-            is_reconciled = reconcile.is_reconciled(resource, key)
             mode = _mode_without_controller(body, adopt=adopt, shared=shared, is_reconciled=is_reconciled)
         manager = contributor_name(reconcile) if shared else reconcile.writer.name
         preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
         digest = hash((canonical_json(body), mode is OwnershipMode.CONTROLLER, take_from))
-        return cls(resource, key, body, mode, adopt is True, bool(shared), manager, take_from, preconditions, digest)
+        return cls(
+            resource,
+            key,
+            body,
+            mode,
+            is_reconciled,
+            adopt is True,
+            bool(shared),
+            manager,
+            take_from,
+            preconditions,
+            digest,
+        )
 
     @property
     def is_name_only(self) -> bool:
         """Whether the apply sets no field, not even an owner reference."""
         return self.mode is not OwnershipMode.CONTROLLER and _has_only_a_name(self.body)
+
+    @property
+    def is_part(self) -> bool:
+        """Whether the apply has the operator's main field manager, although it does not describe a whole object."""
+        return not self.shared and (self.is_reconciled or self.body.keys() <= {"apiVersion", "kind", "metadata"})
+
+    @property
+    def sets_owner(self) -> bool:
+        """Whether the apply sets an owner reference under a field manager that all reconciles have."""
+        return not self.shared and self.mode in {OwnershipMode.CONTROLLER, OwnershipMode.GIVEN_OWNERS}
+
+    @property
+    def wants_no_owner(self) -> bool:
+        """Whether the object must outlive the reconciled object. A shared apply says nothing about that."""
+        return not self.shared and not self.sets_owner
+
+    @property
+    def must_not_create(self) -> bool:
+        """Whether the apply is only meant for an object that exists."""
+        return self.mode is OwnershipMode.RELEASE or self.is_reconciled
 
     @property
     def checks_ownership(self) -> bool:

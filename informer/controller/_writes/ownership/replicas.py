@@ -1,0 +1,50 @@
+"""Keep an apply from scaling a workload down only because its body has stopped setting `replicas`.
+
+The server would remove the field and default it to 1. The caller may mean that, or may be leaving the field to an
+autoscaler that has not scaled yet, so the apply raises and the caller has to choose.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from informer._core.objects import KubeObject
+from informer._core.resource import Resource
+from informer.controller._failures import Refusal
+from informer.controller._writes.managed_fields import Entry, entries
+from informer.controller._writes.noop.merge_patch import value_at
+
+_WORKLOADS = {
+    ("apps", "deployments"),
+    ("apps", "statefulsets"),
+    ("apps", "replicasets"),
+    ("", "replicationcontrollers"),
+}
+
+
+def is_omitted(resource: Resource, body: Mapping[str, Any]) -> bool:
+    """Return whether a body is that of a workload, and has no `replicas`."""
+    return (resource.group, resource.plural) in _WORKLOADS and value_at(body, ("spec", "replicas")) is None
+
+
+def would_be_removed(obj: KubeObject, manager: str, take_from: Collection[str]) -> bool:
+    """Return whether only our apply owns `replicas`, once it has taken the fields of the managers in `take_from`."""
+
+    def is_replaced(entry: Entry) -> bool:
+        is_our_apply = (entry.get("manager"), entry.get("operation")) == (manager, "Apply")
+        return not entry.get("subresource") and (is_our_apply or entry.get("manager") in take_from)
+
+    owning = [entry for entry in entries(obj) if "f:replicas" in (entry.get("fieldsV1") or {}).get("f:spec", {})]
+    return bool(owning) and all(map(is_replaced, owning))
+
+
+def require_kept(resource: Resource, live: KubeObject, manager: str, take_from: Collection[str]) -> None:
+    """Raise ValueError if an apply without `replicas` would stop pods."""
+    count = live.get("spec", {}).get("replicas") or 0
+    if count > 1 and would_be_removed(live, manager, take_from):
+        raise Refusal(resource, live.key, "would be scaled to one pod").error(
+            f"this apply omits spec.replicas, which would scale {resource} {live.key} from {count} pods to one."
+            " If you mean that, set replicas to 1. To leave the field to an autoscaler, first apply a body that has"
+            " only the name and the present value of spec.replicas, with shared=True"
+        )

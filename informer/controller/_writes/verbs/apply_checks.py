@@ -1,0 +1,98 @@
+"""The checks that refuse an apply, and the reads and dry runs that they need. `ownership/` has their rules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from informer._core.objects import KubeObject
+from informer.controller._writes.managed_fields import Entry, entries
+from informer.controller._writes.ownership import adoption, atomic_values, provenance, replicas, shared_fields
+from informer.controller._writes.ownership.owner_references import Reference
+from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.record.history import WriteRecord
+from informer.controller._writes.verb import Attempt
+from informer.controller._writes.verbs.apply_decisions import is_permitted
+from informer.controller._writes.verbs.apply_request import dry_run_with_force
+from informer.controller._writes.verbs.apply_spec import ApplySpec
+
+
+async def require_appliable(
+    reconcile: ReconcileWriter,
+    spec: ApplySpec,
+    base: KubeObject,
+    wanted: Sequence[Reference],
+    last: WriteRecord | None,
+    *,
+    takes_fields: bool,
+) -> None:
+    """Raise if the object is someone else's, or if the apply would undo what another object's reconcile has applied."""
+    resource = spec.resource
+    if spec.checks_ownership:
+        permitted = is_permitted(spec, base, last, provenance.contributors(reconcile, base))
+        await adoption.require_appliable(
+            reconcile, resource, base, wanted, adopt=spec.adopt, is_permitted=permitted, takes_fields=takes_fields
+        )
+    if spec.shared or spec.adopt:
+        return  # no other reconcile uses a shared apply's field manager
+    await adoption.require_no_other_parent(reconcile, resource, base, wanted, spec.manager)
+    if spec.is_reconciled:
+        await adoption.require_content_kept(reconcile, resource, base, spec.body)
+    elif wanted:
+        adoption.require_not_shared(reconcile, resource, base)
+
+
+async def require_replicas_kept(
+    reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt, last: WriteRecord | None
+) -> None:
+    """Raise if a body without `replicas` would scale a workload down."""
+    if spec.shared or not replicas.is_omitted(spec.resource, spec.body):
+        return
+    base = attempt.before
+    if base is None and attempt.has_precondition:
+        return  # the request can only create the object
+    if base and entries(base):
+        may_be_removed = replicas.would_be_removed(base, spec.manager, spec.take_from)
+    else:
+        may_be_removed = last is None or last.digest != spec.digest  # otherwise the last apply has omitted it too
+    if not may_be_removed:
+        return
+    live = await reconcile.read(spec.resource, spec.key, by_patch=True)  # a cache may be stale, or may lack the value
+    if live:
+        replicas.require_kept(spec.resource, live, spec.manager, spec.take_from)
+
+
+async def require_lists_kept(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> None:
+    """Raise if an apply to the reconciled object would replace another manager's atomic list or map."""
+    if attempt.before is None or spec.adopt:
+        return
+    if not spec.is_reconciled or not atomic_values.may_be_in(spec.body):
+        return
+
+    def is_another_managers(entry: Entry) -> bool:
+        # Our own edits count too, because an edit that adds one item becomes the owner of everyone's items.
+        manager = entry.get("manager")
+        is_our_apply = manager in {spec.manager, reconcile.writer.name} and entry.get("operation") == "Apply"
+        return not is_our_apply and manager not in spec.take_from
+
+    stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.before)
+    at_risk = atomic_values.at_risk(stored, spec.body, is_another_managers)
+    if at_risk:
+        result = await dry_run_with_force(reconcile, spec, Attempt(spec.body, spec.body, stored, stored))
+        if result:  # otherwise the object is gone, which the apply itself will report
+            atomic_values.require_kept(spec.resource, stored, result, at_risk, may_add=False)
+    attempt.depend_on(stored)
+
+
+async def require_takeable(
+    reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt, last: WriteRecord | None
+) -> None:
+    """Raise if a shared apply with force would take a protected field.
+
+    The dry run and the write have the same precondition, so the write takes exactly the fields that the dry run shows.
+    """
+    assert attempt.before
+    result = await dry_run_with_force(reconcile, spec, attempt)
+    if result:  # otherwise the object is gone, which the apply itself will report
+        stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.before)
+        once_held = last.held if last and last.uid == stored.uid else frozenset()
+        shared_fields.require_takeable(reconcile, spec.resource, spec.manager, stored, result, once_held)
