@@ -61,7 +61,7 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[]
     coarse = {"coarse": CoarseLoop} if item.get_closest_marker("coarse_too") else {}
     if item.get_closest_marker("ticking_too"):
         return {"virtual": VirtualTimeLoop, "ticking": TickingLoop} | coarse
-    if item.get_closest_marker("eager_too") and "eager" in HOSTS:
+    if item.get_closest_marker("eager_too"):
         return {"virtual": VirtualTimeLoop, "eager": eager(VirtualTimeLoop)} | coarse
     return {"virtual": eager(VirtualTimeLoop) if host == "eager" else VirtualTimeLoop} | coarse
 

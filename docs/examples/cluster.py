@@ -1,7 +1,5 @@
 """Run a fake API server with the resources that the tutorial needs, until Ctrl-C."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

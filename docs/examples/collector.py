@@ -8,8 +8,6 @@ precautions:
 * Even a complete cache lags slightly, so it asks the API server before each deletion.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol

@@ -160,7 +160,7 @@ async def test_pod_outside_the_field_selector_is_finalized_only_on_its_own_node(
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.parametrize("seed", range(8))
 async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(server: FakeApiServer, seed: int) -> None:
     """When objects randomly enter and leave a controller's label selector on an unreliable API server, a finalizer

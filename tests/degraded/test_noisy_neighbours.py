@@ -290,7 +290,7 @@ def invalid_periods(changes):
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_lasting_object_is_named_within_the_documented_bound(seed):
     """When streams, batches, flapping objects and relists are mixed at random, it should name each lasting object at

@@ -315,7 +315,7 @@ TWO_AND_SILENCE = Act(4000.0, [faults.NoAnswer()], [faults.Cut(after_lines=2, th
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @given(settings_of(st.sampled_from([None, None, 400.0])), acts(WATCHES))
 @example(Setting(), [SILENT_MINUTES])
 @example(Setting(bookmarks=None), [TWO_AND_SILENCE])
@@ -328,7 +328,7 @@ def test_cache_recovers_from_arbitrary_responses(setting: Setting, played: list[
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @given(settings_of(st.sampled_from([60.0, 400.0])), acts(st.one_of(WATCHES, st.just(faults.DropEvents()))))
 @settings(thorough, max_examples=EXAMPLES or 5)
 def test_periodic_relist_repairs_lost_events(setting: Setting, played: list[Act]) -> None:

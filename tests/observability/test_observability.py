@@ -298,7 +298,7 @@ def fires(directory: Path, input_series: list[dict[str, str]], expected: set[str
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.real_time
 @pytest.mark.parametrize("outcomes", [["503"], ["503", "ConnectionError"]], ids=" and ".join)
 @pytest.mark.parametrize("retry_after", [None, 60.0], ids=lambda seconds: f"Retry-After {seconds}")
@@ -317,7 +317,7 @@ def test_lasting_request_failures_fire_exactly_one_alert(
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.real_time
 @pytest.mark.parametrize(
     ("minutes", "expected"),
@@ -340,7 +340,7 @@ def test_only_a_long_outage_fires_an_alert(latency: float, minutes: float, expec
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.real_time
 @pytest.mark.parametrize("period", [240, 600, 3600])
 def test_occasional_watch_failures_fire_no_alert(period: int, tmp_path: Path) -> None:

@@ -46,7 +46,7 @@ def holding_events(server) -> asyncio.Event:
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "14"))))
 async def test_skipping_noop_writes_gives_the_same_result_as_sending_every_write(server, seed):
     """When an operator makes random writes and skips those that it considers no-ops, its objects should end up the same

@@ -171,7 +171,7 @@ def _ties(obj: Any) -> set[tuple[str, str]]:
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_TEST_WORLDS", "4"))))
 async def test_operators_converge_without_losing_other_clients_data(server, seed):
     """When one or two operators run while a user randomly creates, edits and deletes objects, the operators should

@@ -167,7 +167,7 @@ async def play(scene: Scenario, server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @settings(max_examples=int(os.environ.get("INFORMER_FAULT_EXAMPLES", "25")))
 @given(SCENARIOS)
 @example(Scenario([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))

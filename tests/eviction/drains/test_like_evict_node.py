@@ -143,7 +143,7 @@ async def play(seed: int, program: Callable[[Any, list[str]], Awaitable[None]]) 
 
 
 @pytest.mark.long
-@pytest.mark.one_python
+@pytest.mark.once
 @pytest.mark.parametrize("seed", range(8))
 async def test_evict_node_keeps_up_with_drain(seed: int) -> None:
     """When PDBs open and close, pods disappear and requests fail, it should evict about as soon as `drain` does, and
