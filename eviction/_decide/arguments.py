@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterable
+from typing import Final
+
+LIST_THE_PODS: Final = (
+    "so the node could look empty; pass list(pods), and create that list before anything else reads them"
+)
 
 
 def require_instance(name: str, value: object, cls: type, expected: str, *, optional: bool = False) -> None:
@@ -12,8 +18,10 @@ def require_instance(name: str, value: object, cls: type, expected: str, *, opti
 
 
 def require_pods(pods: object) -> None:
-    """Raise `TypeError` unless the argument `pods` can be iterated."""
+    """Raise `TypeError` unless the argument `pods` can be iterated, and `ValueError` if it is a used generator."""
     require_instance("pods", pods, Iterable, "a list of pods")
+    if inspect.isgenerator(pods) and inspect.getgeneratorstate(pods) != inspect.GEN_CREATED:
+        raise ValueError(f"pods is a partly read or exhausted generator, {LIST_THE_PODS}")
 
 
 def require_flags(**flags: object) -> None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final, Literal
 
@@ -72,7 +73,7 @@ class Deadline:
     @classmethod
     def since(
         cls,
-        started_at: datetime | None,
+        started_at: datetime | str | None,
         timeout: float | timedelta | None,
         /,
         *,
@@ -83,8 +84,9 @@ class Deadline:
         """Return the deadline that expires `timeout` after `started_at`.
 
         Args:
-            started_at: The start time, with a time zone. None means that the work has not started, so the deadline
-                never expires. If the start is in the future because of clock skew, the full timeout remains.
+            started_at: The start time, as a datetime with a time zone, or as an RFC 3339 string such as
+                `metadata.deletion_timestamp`. None means that the work has not started, so the deadline never expires.
+                If the start is in the future because of clock skew, the full timeout remains.
             timeout: The time allowed, in seconds or as a timedelta. With None, the deadline never expires.
             zero: What a timeout of zero means. kubectl and Cluster API treat it as "unlimited".
             now: The current time, with a time zone. The default is the system's time.
@@ -92,9 +94,9 @@ class Deadline:
                 call.
 
         Raises:
-            ValueError: A datetime has no time zone, the timeout is negative or not finite, or `zero` has an unknown
-                value.
-            TypeError: `started_at` or `now` is not a datetime, but for example a number or a string.
+            ValueError: A time has no time zone, a string is not a timestamp, the timeout is negative or not finite, or
+                `zero` has an unknown value.
+            TypeError: `started_at` or `now` has another type, such as a number.
         """
         if zero not in ("unlimited", "expired"):
             raise ValueError(f'zero must be "unlimited" or "expired", not {zero!r}')
@@ -113,19 +115,25 @@ class Deadline:
 
     @classmethod
     def at(
-        cls, moment: datetime | None, /, *, now: datetime | None = None, clock: Callable[[], float] = time.monotonic
+        cls,
+        moment: datetime | str | None,
+        /,
+        *,
+        now: datetime | None = None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> Deadline:
         """Return the deadline that expires at `moment`.
 
         Args:
-            moment: The time of expiry, with a time zone. It may be in the past. With None, the deadline never expires.
+            moment: The time of expiry, as a datetime with a time zone, or as an RFC 3339 string. It may be in the past.
+                With None, the deadline never expires.
             now: The current time, with a time zone. The default is the system's time.
             clock: A function that returns monotonic time in seconds. It measures the time that passes after this
                 call.
 
         Raises:
-            ValueError: A datetime has no time zone.
-            TypeError: `moment` or `now` is not a datetime, but for example a number or a string.
+            ValueError: A time has no time zone, or a string is not a timestamp.
+            TypeError: `moment` or `now` has another type, such as a number.
         """
         present = datetime.now(UTC) if now is None else _utc(now, "now")
         if moment is None:
@@ -179,11 +187,23 @@ class Deadline:
         return 0.0 if 0 < left <= _TICK else left
 
 
-def _utc(moment: datetime, what: str) -> datetime:
+def _parse(timestamp: str, what: str) -> datetime:
+    with suppress(ValueError):
+        moment = datetime.fromisoformat(timestamp.upper())  # RFC 3339 also allows "t" and "z".
+        if moment.tzinfo is not None:
+            return moment
+    raise ValueError(
+        f"{what} must be an RFC 3339 timestamp with a time zone, such as '2026-01-01T12:00:00Z', not {timestamp!r:.200}"
+    )
+
+
+def _utc(moment: datetime | str, what: str) -> datetime:
+    if isinstance(moment, str):
+        moment = _parse(moment, what)
     if not isinstance(moment, datetime):
         raise TypeError(
-            f"{what} must be a timezone-aware datetime, not {moment!r:.200}; use datetime.now(UTC),"
-            " or convert the value with datetime.fromtimestamp(seconds, UTC) or datetime.fromisoformat(text)"
+            f"{what} must be a timezone-aware datetime or an RFC 3339 string, not {moment!r:.200}; use datetime.now(UTC),"
+            " or convert a number with datetime.fromtimestamp(seconds, UTC)"
         )
     # Convert to UTC, because Python subtracts two datetimes of the same zone by their wall-clock values, which is off
     # by an hour across a daylight saving change.

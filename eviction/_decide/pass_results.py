@@ -27,7 +27,8 @@ from attrs import evolve, frozen
 
 from eviction._decide.arguments import require_clock, require_instance
 from eviction._decide.deadline import Deadline
-from eviction._decide.requeue import Requeue
+from eviction._decide.requeue import Requeue, soonest
+from eviction._decide.retry_delay import retry_delay
 from eviction._decide.seconds import at_least
 from eviction._decide.status import one_line
 
@@ -43,6 +44,9 @@ _INSTANT: Final = 0.1
 # With the default clock, allow this many seconds of error when comparing a deadline with the start of the pass, because
 # the two come from separate readings of the clock.
 _READING: Final = 1e-4
+
+# The shortest delay for a `RetryError`, so that `delay=0` does not cause a hot loop.
+_MIN_RETRY_SECONDS: Final = 1.0
 
 
 class PassResults:
@@ -62,7 +66,8 @@ class PassResults:
         floor: The shortest delay to return, in seconds. It prevents a hot loop if a part always reports
             `Requeue.NOW`. It does not apply to the first pass after a deadline, which runs on time.
         ceiling: The longest delay to return, in seconds. It does not turn `Requeue.DONE` into a requeue.
-        retry_errors_in: The delay in seconds for a part that raised an exception.
+        retry_errors_in: The delay in seconds for a part that raised an exception. The `delay` of a `RetryError` applies
+            instead, but is at least one second. In an exception group, the earliest of these delays applies.
         clock: A function that returns monotonic time in seconds. With the default clock, up to 0.1 s of elapsed time
             is not subtracted from a delay.
 
@@ -181,12 +186,18 @@ class PassResults:
 
     def _failed(self, source: Hashable, error: Exception, deadline: Deadline | None) -> None:
         self._errors.setdefault(source, []).append(error)
-        requeue = self._retry_errors
+        requeue = self._retry_after(error)
         # Keep the full retry delay, but record the deadline. `_first` then shortens the delay to an upcoming deadline,
         # while an expired deadline does not cause immediate retries for ever.
         if deadline is not None:
             requeue = evolve(deadline.clamp(requeue), delay=requeue.delay)
         self.add(source, requeue)
+
+    def _retry_after(self, error: Exception) -> Requeue:
+        if isinstance(error, ExceptionGroup):
+            return soonest(*map(self._retry_after, error.exceptions))
+        delay = retry_delay(error)
+        return self._retry_errors if delay is None else Requeue.after(max(delay, _MIN_RETRY_SECONDS))
 
     def _first(self) -> tuple[Requeue, Hashable | None]:
         # A block without a report may have skipped a finished node. Its deadline alone must not cause a requeue, or a

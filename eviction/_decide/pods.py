@@ -194,7 +194,8 @@ def pods_to_evict(
 
     Raises:
         ValueError: A pod is unmanaged and `force` is not set, or has or may have an emptyDir volume and
-            `delete_emptydir_data` is not set, or its class lacks the metadata that this function needs.
+            `delete_emptydir_data` is not set, or its class lacks the metadata that this function needs, or `pods`
+            is a generator that has been read.
         TypeError: A pod is a `PodRef`, which lacks the owner references, or a flag is not a bool.
     """
     require_pods(pods)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from attrs import evolve, field, frozen
 
-from eviction._decide.arguments import require_instance, require_pods
+from eviction._decide.arguments import LIST_THE_PODS, require_instance, require_pods
 from eviction._decide.budget_gate import BudgetGate
 from eviction._decide.budget_index import BudgetIndex
 from eviction._decide.deadline import Deadline
@@ -250,7 +250,6 @@ async def evict_node(
     from eviction._send import request  # noqa: PLC0415 - keeps `import eviction` cheap
     from eviction._send.leaving import LeavingPods  # noqa: PLC0415 - likewise
 
-    require_pods(pods)
     _require_unread(pods)
     require_instance("throttle", throttle, EvictionThrottle, "an EvictionThrottle")
     require_instance("deadline", deadline, Deadline, "a Deadline", optional=True)
@@ -329,12 +328,11 @@ async def evict_node(
 
 def _require_unread(pods: Iterable[PodLike]) -> None:
     """Reject pods that an earlier call may have used up. Only a generator shows whether it has been read."""
-    fix = "so the node could look empty; pass list(pods), and create that list before anything else reads them"
-    if inspect.isgenerator(pods):
-        if inspect.getgeneratorstate(pods) != inspect.GEN_CREATED:
-            raise ValueError(f"pods is a partly read or exhausted generator, {fix}")
-    elif not isinstance(pods, Sized):
-        raise TypeError(f"pods must be a list, not {type(pods).__name__}, which may have been read before, {fix}")
+    require_pods(pods)
+    if not inspect.isgenerator(pods) and not isinstance(pods, Sized):
+        raise TypeError(
+            f"pods must be a list, not {type(pods).__name__}, which may have been read before, {LIST_THE_PODS}"
+        )
 
 
 def _select(pods: Iterable[PodLike], throttle: EvictionThrottle) -> list[PodRef]:

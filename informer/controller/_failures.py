@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from datetime import timedelta
 from inspect import isawaitable
 from typing import NamedTuple
 
-from eviction import Requeue
+from eviction._decide.retry_delay import DelayingError
 from informer._core.errors import ApiError, NotSyncedError, is_gone
 from informer._core.resource import Resource
 from informer.controller._leaderelection.elector import NotLeaderError
@@ -21,7 +20,7 @@ class TerminalError(Exception):
     """
 
 
-class RetryError(Exception):
+class RetryError(DelayingError):
     """Raise this from a reconcile function for an expected failure, such as a dependency that is not ready yet.
 
     The reconcile is retried with exponential backoff, and the error is logged as one line without a traceback.
@@ -35,18 +34,6 @@ class RetryError(Exception):
     Raises:
         ValueError: `delay` is not finite.
     """
-
-    _retry = Requeue.DONE  # The default for a subclass that does not call this `__init__`.
-
-    def __init__(self, *args: object, delay: float | timedelta | None = None) -> None:
-        super().__init__(*args)
-        if delay is not None:
-            self._retry = Requeue.after(delay)
-
-
-def retry_delay(error: BaseException) -> float | None:
-    """Return the delay in seconds that a `RetryError` requests, or None if the error requests none."""
-    return error._retry.delay if isinstance(error, RetryError) else None
 
 
 class NotAsyncError(TerminalError):

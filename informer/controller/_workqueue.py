@@ -36,6 +36,7 @@ import msgspec
 from attrs import field, frozen
 
 from eviction import Requeue
+from eviction._decide.retry_delay import retry_delay
 from informer._core._aio import TimeSlice
 from informer._core.arguments import (
     describe_argument,
@@ -44,7 +45,6 @@ from informer._core.arguments import (
 )
 from informer._core.seconds import as_seconds, total_seconds
 from informer._core.timers import tick_seconds
-from informer.controller._failures import retry_delay
 
 _OLDEST_EVERY = 5
 """To prevent starvation, every n-th `get` returns the key that has waited longest, whatever its priority."""

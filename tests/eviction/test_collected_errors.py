@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import re
+from datetime import UTC, datetime
 
 import pytest
 from attrs import evolve
 
-from eviction import PassResults
+from eviction import Deadline, PassResults
+from informer.controller import RetryError
 from informer.testing import FakeApiServer
 from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES, website
@@ -68,3 +70,36 @@ async def test_text_is_omitted_in_a_sensitive_reconcile(caplog, sensitive):
             running.cancel()
             await asyncio.wait([running])
     assert re.findall(r"part: (.*) \(", caplog.text) == ["ValueError" if sensitive else "ValueError: hunter2"]
+
+
+class OtherError(Exception):
+    delay = 5
+
+
+@pytest.mark.parametrize(
+    ("error", "delay"),
+    [
+        (RetryError(delay=5), 5),
+        (RetryError(delay=300), 300),
+        (RetryError(delay=0), 1),
+        (RetryError(), 30),
+        (OtherError(), 30),
+        (ExceptionGroup("", [RetryError(delay=9), ExceptionGroup("", [RetryError(delay=5)])]), 5),
+        (ExceptionGroup("", [RetryError(delay=300), OtherError()]), 30),
+        (ExceptionGroup("", [RetryError(delay=5), OtherError()]), 5),
+    ],
+)
+def test_delay_of_a_retry_error_applies(clock, error, delay):
+    """When a block raises a `RetryError` with a delay, it should requeue after that delay, but at least a second."""
+    results = PassResults(clock=clock)
+    with results.collect("n1"):
+        raise error
+    assert results.requeue.delay == delay
+
+
+def test_deadline_shortens_the_delay_of_a_retry_error(clock):
+    """When the deadline comes before the delay of a `RetryError` ends, it should requeue for the deadline."""
+    results, start = PassResults(clock=clock), datetime.now(UTC)
+    with results.collect("n1", deadline=Deadline.since(start, 7, now=start, clock=clock)):
+        raise RetryError(delay=300)
+    assert results.requeue.delay == 7

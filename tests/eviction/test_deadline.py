@@ -218,17 +218,15 @@ def test_invalid_deadline_argument_raises_a_value_error_that_names_it() -> None:
         Deadline.since(START, 10, zero="never")  # type: ignore[arg-type]  # the mistake under test
 
 
-@pytest.mark.parametrize(
-    "moment", [1796000000.0, 0, "2026-01-01T00:00:00Z", datetime(2026, 1, 1, tzinfo=UTC).date(), timedelta(1), True]
-)
+@pytest.mark.parametrize("moment", [1796000000.0, 0, datetime(2026, 1, 1, tzinfo=UTC).date(), timedelta(1), True])
 def test_non_datetime_is_rejected(moment: object) -> None:
-    """When `Deadline.since` is given a Unix timestamp or a string instead of a datetime, it should raise a TypeError
+    """When `Deadline.since` is given a Unix timestamp or a date instead of a datetime, it should raise a TypeError
     that names the argument and shows how to get a datetime.
     """
-    with pytest.raises(TypeError, match=r"started_at must be a timezone-aware datetime, not .*datetime\.now\(UTC\)"):
+    with pytest.raises(TypeError, match=r"started_at must be a timezone-aware datetime or .*datetime\.now\(UTC\)"):
         Deadline.since(moment, 60)  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(
-        TypeError, match=r"now must be a timezone-aware datetime, not .*datetime\.fromisoformat\(text\)"
+        TypeError, match=r"now must be a timezone-aware datetime or .*datetime\.fromtimestamp\(seconds, UTC\)"
     ):
         Deadline.since(START, 60, now=moment)  # type: ignore[arg-type]  # the mistake under test
 
@@ -270,3 +268,22 @@ def test_old_deadline_backs_off(overdue: float, reported: float | None, delay: f
     with results.collect("n1", deadline=deadline) as report:
         report(Requeue(reported))
     assert (deadline.expired, results.requeue.delay) == (True, delay)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["2026-01-01T12:00:00Z", "2026-01-01t12:00:00z", "2026-01-01T14:00:00+02:00", "2026-01-01T12:00:00.000000000Z"],
+)
+def test_timestamp_of_an_object_is_accepted(clock, text):
+    """When a time is an RFC 3339 string, it should count from that moment."""
+    now = datetime(2026, 1, 1, 11, 59, tzinfo=UTC)
+    assert Deadline.at(text, now=now, clock=clock).remaining() == 60
+    assert Deadline.since(text, 600, now=now + timedelta(minutes=2), clock=clock).remaining() == 540
+
+
+@pytest.mark.parametrize("text", ["", "2026-01-01", "2026-01-01T12:00:00", "2026-01-01+02:00", "10m"])
+@pytest.mark.parametrize("create", [Deadline.at, lambda text: Deadline.since(text, None)])
+def test_other_string_is_refused(create, text):
+    """When a string is empty, a date, or a time without a zone, it should raise instead of guessing."""
+    with pytest.raises(ValueError, match="must be an RFC 3339 timestamp with a time zone"):
+        create(text)

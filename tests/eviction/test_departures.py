@@ -143,6 +143,18 @@ async def test_only_an_unread_generator_is_accepted(server, node, read):
     assert (await node.call(one for one in ())).requeue == Requeue.DONE
 
 
+@pytest.mark.parametrize("read", [next, list])
+async def test_pods_to_evict_refuses_a_used_generator(server, node, read):
+    """When `pods_to_evict` gets a generator that has been read, it should raise, but accept a new one or a `filter`."""
+    server.pod("n0")
+    pods = (one for one in node.pods())
+    assert read(pods)
+    with pytest.raises(ValueError, match=r"pass list\(pods\)"):
+        pods_to_evict(pods)
+    valid = [(one for one in node.pods()), filter(None, node.pods()), (one for one in ())]
+    assert [len(pods_to_evict(pods)) for pods in valid] == [1, 1, 0]
+
+
 async def test_evicted_pod_needs_no_consent(server, node):
     """When a webhook accepts an eviction, orphans the pod and deletes it later, it should wait for the pod."""
     server.pod("n0", webhook="takes over")
