@@ -6,7 +6,8 @@ UID, so it would count a StatefulSet's new pod of the same name as disrupted.
 
 1. `Departures.triage` sorts the pods of a call into those to evict, those to wait for, and replacements.
 2. `Departures.on_evicted` and `Departures.on_gone` record the responses to the evictions.
-3. `Departure.postpone` spaces out the lookups that show whether a leaving pod has stopped.
+3. `Departure.postpone` spaces out the checks of whether a leaving pod has stopped. A check needs a lookup unless
+   `Departure.trusts_list`.
 4. A record that no call has needed for `PATIENCE_SECONDS` is dropped. What is known about a UID stays true, so such a
    record is still used if it exists. A workload's record is not, because the node may have been back in service.
 
@@ -33,6 +34,8 @@ _MIN_DELAY_SECONDS: Final = 1.0
 _MAX_DELAY_SECONDS: Final = 30.0
 _STILL_GIVEN_SECONDS: Final = 2 * _MAX_DELAY_SECONDS
 """A leaving pod that no call has been given for this long has presumably disappeared from the caller's list."""
+_DOUBT_AFTER_SECONDS: Final = (60.0, 120.0, 240.0)
+"""When a pod is looked up although the caller's list is trusted, in case that list comes from a cache that has stalled."""
 _REPLACEMENT_SECONDS: Final = 30.0
 """The time between an eviction and that of a replacement on the same node, which might return again and again."""
 _EARLY_SECONDS: Final = 0.01
@@ -43,7 +46,14 @@ type Presence = Literal["may be running", "finished", "gone"]
 
 @define(eq=False)
 class Departure:
-    """A pod that was evicted, was found gone, or was given as terminating. Times are on the throttle's clock."""
+    """A pod that was evicted, was found gone, or was given as terminating. Times are on the throttle's clock.
+
+    Attributes:
+        was_running: Whether the caller's list showed the pod as not terminating when it was last evicted.
+        is_forced: Whether an eviction with a grace period of 0 has been accepted.
+        backoff_seconds: How long the pod gets no lookup, because its last one failed or was slow. Otherwise 0.
+        backoff_until: When that time ends.
+    """
 
     node: Hashable
     since: float
@@ -51,7 +61,12 @@ class Departure:
     evicted_at: float = -math.inf
     used_at: float = 0.0
     is_logged: bool = False
+    was_running: bool = False
+    is_forced: bool = False
+    backoff_seconds: float = 0.0
+    backoff_until: float = -math.inf
     _postponed_until: float = -math.inf
+    _trusted_seconds: float = _DOUBT_AFTER_SECONDS[0]  # counted from `since`
 
     @property
     def has_stopped(self) -> bool:
@@ -62,16 +77,36 @@ class Departure:
         """Return whether the pod has been leaving for so long that it is worth a message."""
         return now + _EARLY_SECONDS >= self.since + PATIENCE_SECONDS
 
-    def is_lookup_due(self, now: float) -> bool:
-        """Return whether the delay since the eviction or the last lookup is over."""
+    def is_check_due(self, now: float) -> bool:
+        """Return whether the delay since the eviction or the last check is over."""
         return now + _EARLY_SECONDS >= max(self.since + _MIN_DELAY_SECONDS, self._postponed_until)
 
-    def postpone(self, now: float) -> None:
-        """Schedule the next lookup after as long as the pod has been leaving, which doubles the delay each time."""
-        self._postponed_until = now + min(max(now - self.since, _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
+    def trusts_list(self, pod: PodRef, now: float) -> bool:
+        """Return whether the caller's list can be expected to show the end of the pod, which saves a lookup.
+
+        A list that has shown the effect of our eviction is being refreshed. A pod that was terminating from the start
+        proves nothing, because the caller may pass the same list for ever.
+        """
+        has_shown_eviction = self.was_running and pod.terminating
+        return has_shown_eviction and now + _EARLY_SECONDS < self.since + self._trusted_seconds
+
+    def on_looked_up(self, presence: Presence, now: float) -> None:
+        """Record what a lookup has found, and trust the caller's list until the next time to doubt it."""
+        if presence == "gone" or not self.has_stopped:  # A concurrent call may have learned more in the meantime.
+            self.presence = presence
+        age = now + _EARLY_SECONDS - self.since
+        self._trusted_seconds = next((later for later in _DOUBT_AFTER_SECONDS if later > age), age + PATIENCE_SECONDS)
+
+    def interval(self, now: float) -> float:
+        """Return the seconds between two checks. It is as long as the pod has been leaving, so it doubles each time."""
+        return min(max(round(now - self.since, 3), _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
+
+    def postpone(self, now: float, *, at_most: float = math.inf) -> None:
+        """Schedule the next check."""
+        self._postponed_until = now + min(self.interval(now), at_most)
 
     def delay(self, now: float) -> float:
-        """Return the seconds after which the caller should come back for the next lookup."""
+        """Return the seconds after which the caller should come back for the next check."""
         return max(round(self._postponed_until - now, 3), _MIN_DELAY_SECONDS)
 
 
@@ -115,9 +150,10 @@ class Triage:
     Attributes:
         node: The node's key in the throttle.
         uids: The UIDs of all the pods.
+        is_forcing: Whether the call has a grace period of 0, which also applies to pods that are already leaving.
         to_evict: The pods that need an eviction.
-        repeats: Those of `to_evict` that were evicted long ago, and must be looked up first. An admission webhook can
-            accept an eviction and do nothing.
+        repeats: Those of `to_evict` that are already leaving, and must be looked up first. Either they have to be
+            forced, or they were evicted long ago, and an admission webhook may have accepted that and done nothing.
         leaving: The pods that need no eviction, because they are terminating or have stopped.
         staying: The replacements that tolerate the cordon. Evicting them would never end.
         delayed: The other replacements, until their delay is over.
@@ -125,6 +161,7 @@ class Triage:
 
     node: Hashable
     uids: frozenset[str]
+    is_forcing: bool
     to_evict: list[PodRef] = field(factory=list)
     repeats: dict[PodRef, Departure] = field(factory=dict)
     leaving: dict[PodRef, Departure] = field(factory=dict)
@@ -180,15 +217,16 @@ class Departures:
         self._pods: _Records[Departure] = _Records()
         self._workloads: _Records[WorkloadEvictions] = _Records()
         self.has_logged_forbidden_lookup = False
+        self.no_lookups_until = -math.inf
 
     def is_leaving(self, pod: PodRef, now: float) -> bool:
         """Return whether an earlier call has evicted the pod, found it gone, or was given it as terminating."""
         with self._lock:
             return self._pods.find(_pod_key(pod), now) is not None
 
-    def triage(self, node: Hashable, pods: Sequence[PodRef], now: float) -> Triage:
+    def triage(self, node: Hashable, pods: Sequence[PodRef], now: float, *, is_forcing: bool) -> Triage:
         """Decide what to do with each of a node's pods."""
-        triage = Triage(node, frozenset(pod.uid for pod in pods))
+        triage = Triage(node, frozenset(pod.uid for pod in pods), is_forcing)
         with self._lock:
             for pod in pods:
                 self._workloads.drop_if_unused(_workload_key(node, pod), now)
@@ -222,9 +260,13 @@ class Departures:
         with self._lock:
             departure = triage.leaving[pod] = self._departure(triage.node, pod, now)
             departure.evicted_at = now
+            departure.was_running = not pod.terminating
+            departure.is_forced |= triage.is_forcing
+            if pod in triage.repeats:
+                departure.postpone(now, at_most=_MIN_DELAY_SECONDS)
             if pod.phase in FINISHED:
                 departure.presence = "finished"
-            elif date is not None and origin_of(pod) is not None:
+            elif date is not None and origin_of(pod) is not None and not pod.terminating:
                 key = _workload_key(triage.node, pod)
                 workload = self._workloads.find(key, now) or WorkloadEvictions(date, triage.uids, now)
                 self._workloads.put(key, workload, now).latest_at = now
@@ -248,11 +290,20 @@ def _is_unused(record: Departure | WorkloadEvictions, now: float) -> bool:
 def _sort_leaving_pod(triage: Triage, pod: PodRef, departure: Departure, now: float) -> None:
     if pod.phase in FINISHED and not departure.has_stopped:
         departure.presence = "finished"
-    if pod.terminating or departure.has_stopped or now < max(departure.evicted_at, departure.since) + PATIENCE_SECONDS:
-        triage.leaving[pod] = departure
-    else:
+    if needs_another_eviction(pod, departure, now, is_forcing=triage.is_forcing):
         triage.to_evict.append(pod)
         triage.repeats[pod] = departure
+    else:
+        triage.leaving[pod] = departure
+
+
+def needs_another_eviction(pod: PodRef, departure: Departure, now: float, *, is_forcing: bool) -> bool:
+    """Return whether a pod that is already leaving has to be evicted nevertheless."""
+    if is_forcing and not departure.is_forced:
+        return departure.presence != "gone"
+    if pod.terminating or departure.has_stopped:
+        return False
+    return now >= max(departure.evicted_at, departure.since) + PATIENCE_SECONDS
 
 
 def _sort_replacement(triage: Triage, pod: PodRef, workload: WorkloadEvictions, now: float) -> None:

@@ -551,7 +551,7 @@ class EvictionThrottle:
             denied = [self._waiting(entry, now) for entry in self._entries.values()]
         return sorted((entry for entry in denied if entry is not None), key=lambda entry: str(entry.key))
 
-    # ------------------------------------------------------------------ called by Permit
+    # ------------------------------------------------------------------ called by Permit and LookupGate
 
     def _requeue(self, entry: _Entry) -> Requeue:
         if not self._policy.interval:
@@ -583,6 +583,11 @@ class EvictionThrottle:
         if self._policy.interval:
             with self._lock:
                 self._pause.extend(refusal, now=self._now(), started=started)
+
+    def _pause_seconds(self) -> float:
+        with self._lock:
+            left = self._pause.until - self._now()
+        return left if left > _TICK else 0.0
 
     def _stop_seconds(self) -> float:
         with self._lock:

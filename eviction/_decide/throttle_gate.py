@@ -35,7 +35,7 @@ class ThrottleGate:
     def observe(self, refusal: Refusal) -> None:
         """Pause all nodes if the rejection asks for that."""
         if asks_to_stop(refusal):
-            self._permit._pause_all(_with_stable_message(refusal))
+            self._permit._pause_all(with_stable_message(refusal))
 
     def finish(self, refusals: list[Refusal], message: str, *, has_progressed: bool) -> None:
         """Report the result of the attempt.
@@ -56,7 +56,7 @@ class ThrottleGate:
             delaying = [one for one in refusals if one.kind is RefusalKind.OVERLOADED or one.retry_after]
             refusals = [*delaying, *filter(is_forbidden, refusals)]
         for refusal in refusals:
-            self._report(_with_stable_message(refusal))
+            self._report(with_stable_message(refusal))
         # The throttle remembers the last rejection that is reported. Report the most relevant one again, with the
         # message for the whole node, so that `NodeResult.message` stays the same until the next attempt.
         self._report(evolve(min(refusals, key=_rank), message=message))
@@ -75,7 +75,7 @@ def _is_postponement(refusal: Refusal) -> bool:
     return refusal.kind is RefusalKind.OVERLOADED and refusal.status is None
 
 
-def _with_stable_message(refusal: Refusal) -> Refusal:
+def with_stable_message(refusal: Refusal) -> Refusal:
     """Replace the text of an overload, because it becomes the message of the other nodes, which it pauses."""
     if refusal.kind is RefusalKind.OVERLOADED:
         return evolve(refusal, message=describe_refusal(refusal))

@@ -79,7 +79,8 @@ class NodeResult:
     Attributes:
         node: The key that was passed for the node.
         requeue: When to call `evict_node` for this node again, no later than the deadline. Without a deadline, it is
-            `Requeue.DONE` once each given pod is gone, has finished, or is a replacement that stays.
+            `Requeue.DONE` once each given pod is gone, has finished, or is a replacement that stays. Before
+            a deadline, it is `Requeue.DONE` once no given pod has to leave, and after it if no pod remains.
         results: The result for each pod other than a replacement that was not tried, sorted by namespace and name. It
             is empty if the throttle made the node wait, or if the deadline had expired.
         denied: The throttle's response if it made the node wait. After the deadline, it shows whether the throttle
@@ -141,7 +142,7 @@ async def evict(
         dry_run: Ask whether the eviction would be allowed, without evicting the pod or using up an allowed
             disruption.
         grace_period: The termination grace period in seconds. The default is the pod's own, but at least 1. Unlike in
-            `drain`, 0 force-deletes the pod, without waiting for its containers to stop.
+            `drain`, 0 force-deletes the pod, without waiting for its containers to stop, even if it is terminating.
 
     Returns:
         The outcome. A rejection is returned rather than raised. A timeout or a broken connection is returned as a
@@ -159,7 +160,7 @@ async def evict(
     if (limit := at_least(0.0, timeout, "timeout")) == 0:
         raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
     _require_grace_period(grace_period)
-    if ref.terminating:
+    if ref.terminating and grace_period != 0:
         return EvictResult(ref, Outcome.TERMINATING)
     refusal = await request.post_eviction(client, ref, limit, dry_run=dry_run, grace_period=grace_period)
     return _result(ref, refusal)
@@ -198,9 +199,11 @@ async def evict_node(
     Call this again after each requeue. Without a deadline, the requeue is `Requeue.DONE` once the pods have stopped. The
     list of pods may be out of date. While evicted pods terminate, the delay is the time waited so far, from 1 s to 30 s.
     After each delay, the call lists them by name until it finds one that is still there, which needs the RBAC permission
-    to `list` pods. If you only need the evictions to be accepted, leave out the terminating pods.
+    to `list` pods. Once your list shows a pod that was evicted here as terminating, that lookup is sent only after one,
+    two and four minutes, then every five minutes, and in the last call before the deadline. After a lookup that fails
+    or is slow, lookups back off. If you only need the evictions to be accepted, leave out the terminating pods.
 
-    A pod is evicted once. It gets another eviction only after five minutes, and only if a lookup does not find it gone.
+    A pod is evicted once. It gets another eviction only after five minutes, and only after a lookup has not found it gone.
     A *replacement* is a pod that the same controller has created on the node since an eviction. If it tolerates the
     cordon, it stays, as in `drain`, but only one stays for each evicted pod. A replacement that does not tolerate the
     cordon is evicted 30 s after the previous eviction. The throttle keeps these records until no call has needed them
@@ -209,8 +212,9 @@ async def evict_node(
     A running call goes on evicting pods unless you cancel its task. With a slow webhook, it can last for minutes.
 
     This does not cordon the node. After the deadline no request is sent, and requests that are in flight when it expires
-    are cancelled. With a deadline the requeue is never `Requeue.DONE`, so stop calling once the node has no pods left,
-    and decide what happens to the node once `deadline.expired` is true.
+    are cancelled. Before a deadline, the requeue is `Requeue.DONE` only once your list has no pod that has to leave, so
+    keep that list fresh. After the deadline, it is `Requeue.DONE` if no pod remains. Decide what happens to the node
+    once `deadline.expired` is true.
 
     If an overloaded API server responds with a 429 or a Retry-After, no further request is started for any node of the
     throttle until that pause is over. The remaining pods are reported with the kind `RefusalKind.OVERLOADED`. The next
@@ -237,7 +241,8 @@ async def evict_node(
         concurrency: The maximum number of concurrent requests.
         metrics: The metrics in which to record the attempts. The default is the throttle's `registry`, if it has one.
         grace_period: The termination grace period in seconds. The default is each pod's own, but at least 1. Unlike in
-            `drain`, 0 force-deletes the pod, without waiting for its containers to stop.
+            `drain`, 0 force-deletes the pods, without waiting for their containers to stop. A pod that is terminating or
+            was evicted is then looked up, and evicted once more.
 
     Returns:
         The result for each pod, and when to call this function again.
@@ -272,30 +277,30 @@ async def evict_node(
         families_of(metrics).gauges.include_throttle(records_of(throttle))
     histories = histories_for_call(throttle, node)
     departures = records_of(throttle).departures
-    triage = departures.triage(node, refs, throttle.now())
-    leaving = LeavingPods(client, departures, triage, deadline, throttle.now)
+    triage = departures.triage(node, refs, throttle.now(), is_forcing=grace_period == 0)
+    leaving = LeavingPods(client, throttle, triage, deadline)
+    is_late = deadline.expired
 
     def finish(requeue: Requeue, results: Mapping[PodRef, EvictResult], denied: Denied | None = None) -> NodeResult:
         notes = leaving.notes()
         if deadline.expired and (remaining := triage.remaining()):
             notes.append(f"time is up; {describe_pods('remaining', remaining)}")
         in_order = tuple(results[pod] for pod in refs if pod in results)
-        requeue = deadline.clamp(requeue)
+        if not is_late:
+            requeue = leaving.apply_deadline(requeue)
         departures.expect_call(node, refs, throttle.now() + (requeue.delay or 0.0))
         return NodeResult(node, requeue, in_order, denied, _notes=tuple(notes))
 
-    if deadline.expired:
+    if is_late:
         budget_gate.pass_on({})
         histories.forget(node)
-        return finish(Requeue.DONE, {}, throttle.peek(node))
+        return finish(deadline.clamp(Requeue.DONE) if triage.remaining() else Requeue.DONE, {}, throttle.peek(node))
     budget_gate.observe(triage.to_evict)
     if not triage.to_evict:
-        denied = throttle.peek(node)
-        if denied is None:  # Otherwise the delay must go on, because another call may have the node's blocked pods.
+        if throttle.peek(node) is None:  # A delay must go on, because another call may have the node's blocked pods.
             throttle.forget(node)
             histories.forget(node)
-        requeue = await leaving.wait(may_ask=denied is None or denied.reason != "overload")
-        return finish(requeue, _untried_results(triage))
+        return finish(await leaving.wait(), _untried_results(triage))
     permit = throttle.acquire(node)
     if not permit:
         if metrics is not None:
@@ -309,7 +314,9 @@ async def evict_node(
     attempt = _Attempt(client, deadline, concurrency, metrics, grace_period, throttle_gate, history, leaving)
     with permit:
         to_evict = await leaving.look_up_repeats(concurrency)
-        tried = await attempt.try_allowed(to_evict, budget_gate)
+        # The API server does not apply PDBs to a terminating pod, so the index must not hold back its forced eviction.
+        tried = await attempt.try_each([pod for pod in to_evict if triage.is_forcing and pod in triage.repeats])
+        tried |= await attempt.try_allowed([pod for pod in to_evict if pod not in tried], budget_gate)
         blocked = {pod: refusal for pod in to_evict if (refusal := tried[pod].refusal) is not None}
         refusals = _with_pods(blocked)
         message = describe_blocked(node, refusals)
@@ -322,7 +329,7 @@ async def evict_node(
         metrics.passed(node, blocked=bool(blocked))
     if not blocked:
         histories.forget(node)
-    requeue = permit.requeue if blocked else await leaving.wait(may_ask=True)
+    requeue = permit.requeue if blocked else await leaving.wait()
     return finish(requeue, _untried_results(triage) | tried)
 
 
@@ -416,6 +423,8 @@ class _Attempt:
 
         async def one(pod: PodRef, *, is_queued: bool) -> None:
             async with slots:
+                if self.deadline.expired:  # An earlier batch or a lookup has used up the time.
+                    return
                 overload = self.throttle_gate.postponement() if is_queued else overload_at_start
                 if overload is not None:
                     results[pod] = EvictResult(pod, Outcome.REFUSED, overload)
@@ -436,9 +445,9 @@ class _Attempt:
         except TimeoutError:
             if not limit.expired():
                 raise
-            text = "cancelled at the drain's deadline: the pod may or may not be on its way out"
-            for pod in pods:
-                results.setdefault(pod, EvictResult(pod, Outcome.REFUSED, Refusal(RefusalKind.TRANSIENT, text)))
+        text = "cancelled at the drain's deadline: the pod may or may not be on its way out"
+        for pod in pods:
+            results.setdefault(pod, EvictResult(pod, Outcome.REFUSED, Refusal(RefusalKind.TRANSIENT, text)))
         return results
 
     async def try_allowed(self, pods: list[PodRef], gate: BudgetGate) -> dict[PodRef, EvictResult]:

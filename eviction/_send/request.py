@@ -6,11 +6,13 @@ import asyncio
 import json
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote
 from weakref import WeakKeyDictionary
 
 from aiohttp import ClientError
+from attrs import evolve
 
 from eviction._decide.departures import Presence
 from eviction._decide.fields import read
@@ -101,26 +103,32 @@ async def delete_pod(
     return await _refusal_of(send, limit)
 
 
-async def look_up(api: Transport, pod: PodRef, limit: float, *, on_forbidden: Callable[[], object]) -> Presence:
-    """Ask the API server whether a pod is gone or has finished. Without proof within `limit` seconds, it may be running.
+async def look_up(api: Transport, pod: PodRef, limit: float) -> Presence | Refusal:
+    """Ask the API server whether a pod is gone or has finished. Without an answer in `limit` seconds, return a `Refusal`.
 
-    This lists the pod by name, because the roles of a drain allow `list`, but not `get`. A 403 calls `on_forbidden`.
+    This lists the pod by name, because the roles of a drain allow `list`, but not `get`.
     """
     path, query = _path(pod).rpartition("/")[0], {"fieldSelector": f"metadata.name={pod.name}"}
-    try:
+    with suppress(Exception):  # No failure proves anything about the pod, and the caller asks again.
         async with asyncio.timeout(limit):
             reply = await exchange(api, "GET", path, timeout=limit, query=query)
-        if reply.status == 403:
-            on_forbidden()
+        if reply.status != 200:
+            return _lookup_refusal(reply)
         found = json.loads(reply.content or b"")
-        if reply.status != 200 or found["kind"] != "PodList":
-            return "may be running"
-        same = [item for item in found["items"] or () if item["metadata"]["uid"] == pod.uid]
-        if not same:
-            return "gone"
-        return "finished" if read(same[0], "status", "phase") in FINISHED else "may be running"
-    except Exception:  # noqa: BLE001 - no failure proves anything about the pod, and the caller asks again
-        return "may be running"
+        if found["kind"] == "PodList":
+            same = [item for item in found["items"] or () if item["metadata"]["uid"] == pod.uid]
+            if not same:
+                return "gone"
+            return "finished" if read(same[0], "status", "phase") in FINISHED else "may be running"
+    return Refusal(RefusalKind.TRANSIENT, "the response is missing, or is not a list of pods")
+
+
+def _lookup_refusal(reply: Reply) -> Refusal:
+    refusal = classify(read_response(reply.status, reply.headers, reply.content or b""))
+    # Neither a PDB nor a webhook sees a lookup, so only an overloaded server can ask it to wait.
+    if reply.status == 429 or refusal.retry_after:
+        return evolve(refusal, kind=RefusalKind.OVERLOADED)
+    return refusal
 
 
 def warn(api: Transport, template: str, text: str) -> None:

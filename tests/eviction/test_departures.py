@@ -208,12 +208,12 @@ async def test_done_only_once_the_pods_are_gone(server, node, is_fixed):
     results = await node.until_done(node.pods() if is_fixed else None)
     assert [result.requeue.delay for result in results] == pytest.approx([1, 1, 2, 4, 8, 16, 30, 30, 30, None], abs=0.1)
     assert ({result.message for result in results}, server.on("n0"), len(server.asked)) == ({""}, [], 3)
-    assert sum(request.verb == "list" for request in server.requests) == 8 + 3 * is_fixed
+    assert sum(request.verb == "list" for request in server.requests) == (11 if is_fixed else 1)
 
 
 async def test_frequent_calls_cause_no_more_lookups(server, node):
-    """When it is called every second while a pod terminates, it should look the pod up only after each delay."""
-    server.pod("n0", stops_after=None)
+    """When it is called every second for a pod that another client has deleted, it should look it up only after each delay."""
+    server.delete(PODS, server.pod("n0", stops_after=None))
     await node.every_second(60)
     assert sum(request.verb == "list" for request in server.requests) == 6
 
@@ -266,10 +266,28 @@ async def test_no_lookup_while_blocked_or_overloaded(throttle, clock):
     assert (lookups(api), api.count("a")) == (0, 1)
 
 
-async def test_empty_node_is_requeued_for_its_deadline(node):
-    """When it is given no pods before the deadline, it should requeue for the deadline, as its docstring says."""
+async def test_empty_node_is_done_before_its_deadline(node):
+    """When it is given no pods before the deadline, it should be done, and `clamp` should still requeue for the deadline."""
     deadline = Deadline.since(now(), 600, now=now(), clock=asyncio.get_running_loop().time)
-    assert (await node.call([], deadline=deadline)).requeue.delay == pytest.approx(600)
+    requeue = (await node.call([], deadline=deadline)).requeue
+    assert (requeue, deadline.clamp(requeue).delay) == (Requeue.DONE, pytest.approx(600))
+
+
+async def test_replacement_that_stays_is_done_only_after_the_deadline(server, node):
+    """When a loop sleeps until its list is empty or time is up, and a replacement stays, it should always give a delay."""
+    server.pod("n0", comes_back=True, tolerations=TOLERATES)
+    deadline = Deadline.since(now(), 100, now=now(), clock=asyncio.get_running_loop().time)
+    while pods_to_evict(node.pods()) and not deadline.expired:
+        result = await node.call(deadline=deadline)
+        await asyncio.sleep(result.requeue.delay)
+    assert (len(server.evicted), (await node.call(deadline=deadline)).requeue) == (1, Requeue.DONE)
+
+
+async def test_own_grace_period_of_zero_forces_nothing(server, node):
+    """When a terminating pod's own grace period is 0, it should send no eviction."""
+    server.delete(PODS, server.pod("n0", terminationGracePeriodSeconds=0, stops_after=5))
+    await node.until_done()
+    assert server.asked == []
 
 
 async def test_deadline_is_noticed_while_a_pod_terminates(server, node):
@@ -284,7 +302,7 @@ async def test_deadline_is_noticed_while_a_pod_terminates(server, node):
     result = await node.call(deadline=deadline)
     assert (result.requeue.delay, result.message) == (30, "n0: time is up; 1 pod remaining: default/web-0")
     empty = await node.call([], deadline=deadline)
-    assert (empty.requeue.delay, empty.message) == (30, "")
+    assert (empty.requeue, empty.message) == (Requeue.DONE, "")
 
 
 # ---------------------------------------------------------------- no second eviction

@@ -398,9 +398,9 @@ async def test_drain_deadline_shortens_the_retry_delay(api: FakeApi, throttle: E
     api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     api.answers["gone"] = GONE
-    for name in ("a", "gone"):
+    for name, delay in (("a", 10), ("gone", 1)):
         result = await evict_node(api, f"node-{name}", [pod(name)], throttle=throttle, deadline=deadline)
-        assert result.requeue == Requeue.after(10)
+        assert result.requeue == Requeue.after(delay)
     clock.advance(4)
     denied = await evict_node(api, "node-a", [pod("a")], throttle=throttle, deadline=deadline)
     assert denied.requeue == Requeue.after(6)

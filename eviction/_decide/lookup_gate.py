@@ -1,0 +1,57 @@
+"""Pace the lookups with which `evict_node` learns whether evicted pods have stopped. This module does no I/O.
+
+Lookups are less important than evictions, so they must neither overload the API server nor hold up a pass.
+
+1. A 429 or a Retry-After pauses the whole throttle, as it does for an eviction.
+2. After a lookup that fails or is slow, all lookups wait for as long as it took, beyond any pause. Evictions go on,
+   because otherwise the lookups of the first nodes would starve the later nodes.
+3. The pod of that lookup also backs off exponentially, because otherwise the first nodes would take every turn.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import frozen
+
+from eviction._decide.backoff import asks_to_stop
+from eviction._decide.departures import PATIENCE_SECONDS, Departure
+from eviction._decide.refusal import Refusal
+from eviction._decide.throttle import EvictionThrottle, records_of
+from eviction._decide.throttle_gate import with_stable_message
+
+_SLOW_SECONDS: Final = 1.0
+
+
+@frozen
+class LookupGate:
+    """Decides whether a lookup may start. All gates of a throttle share their state."""
+
+    _throttle: EvictionThrottle
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the whole throttle waits for an overloaded API server."""
+        return self._throttle._pause_seconds() > 0
+
+    def wait_seconds(self, departure: Departure, *, ignores_backoff: bool = False) -> float:
+        """Return the seconds until the pod may be looked up, or 0 if it may be now."""
+        until = records_of(self._throttle).departures.no_lookups_until
+        if not ignores_backoff:
+            until = max(until, departure.backoff_until)
+        # The rounding tolerates a timer that fires early.
+        return max(round(until - self._throttle.now(), 2), self._throttle._pause_seconds())
+
+    def record(self, departure: Departure, failure: Refusal | None, *, began_at: float) -> None:
+        """Record a lookup that began at this time on the throttle's clock, and has just ended."""
+        now = self._throttle.now()
+        if failure is None and now - began_at < _SLOW_SECONDS:
+            departure.backoff_seconds = 0.0
+            return
+        if failure is not None and asks_to_stop(failure):
+            self._throttle._overloaded(with_stable_message(failure), began_at)
+        seconds = self._throttle._pause_seconds() + max(now - began_at, _SLOW_SECONDS)
+        departures = records_of(self._throttle).departures
+        departures.no_lookups_until = max(departures.no_lookups_until, now + seconds)
+        departure.backoff_seconds = min(2 * max(seconds, departure.backoff_seconds), PATIENCE_SECONDS)
+        departure.backoff_until = now + departure.backoff_seconds
