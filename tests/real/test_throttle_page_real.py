@@ -6,8 +6,9 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
+from kubernetes_asyncio.client import ApiException, CoreV1Api
 
-from eviction import EvictionThrottle, Requeue, evict_node
+from eviction import EvictionThrottle, Requeue, classify_refusal, evict_node
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
 from tests.docs.pages import README, load, program
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
@@ -184,3 +185,52 @@ async def test_replacements_that_tolerate_the_cordon_stay(core: Cluster) -> None
 
     await wait_until(has_settled)
     assert not originals.keys() & await pool.pods(node)
+
+
+async def test_asynchronous_client_is_throttled(core: Cluster) -> None:
+    """When a PDB blocks the eviction that an asynchronous generator sends, `attempt_async` should send it only once."""
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1)
+    await pool.budget("web", 0)
+    throttle, sent = EvictionThrottle(clock=lambda: 0.0), []
+
+    async def evict(_node):
+        for pod in await pods_of(pool):
+            name = pod["metadata"]["name"]
+            sent.append(name)
+            eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+            try:
+                await CoreV1Api(core.client).create_namespaced_pod_eviction(name, pool.namespace, eviction)
+            except ApiException as error:
+                yield classify_refusal(error, pod)
+
+    assert [await throttle.attempt_async(node, evict) for _ in range(2)] == [Requeue.after(30)] * 2
+    assert (len(sent), throttle.peek(node).refusal.budget) == (1, "web")
+
+
+async def test_terminating_pod_is_forced_despite_its_budget(core: Cluster) -> None:
+    """When a slow pod is evicted and its PDB closes, it should send no lookup for a fresh list, and remove the pod with
+    one lookup and one eviction for `grace_period=0`.
+    """
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1, stops_after=600, terminationGracePeriodSeconds=600)
+    await pool.budget("web", 1)
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    api, now = await core.api_client(), 0.0
+    sent, throttle = record(api), EvictionThrottle(clock=lambda: now)
+
+    async def call(**options) -> Requeue:
+        pods = [pod for pod in await pods_of(pool) if pod["spec"].get("nodeName") == node]
+        return (await evict_node(api, node, pods, throttle=throttle, **options)).requeue
+
+    while now < 30:
+        now += (await call()).delay
+    await pool.status(POD_DISRUPTION_BUDGETS, "web", disruptionsAllowed=0)
+    assert [await call(grace_period=0) for _ in range(2)] == [Requeue.after(1), Requeue.DONE]
+    assert [(one.method, one.status) for one in sent if "/pods" in one.path] == [
+        ("POST", 201),
+        ("GET", 200),
+        ("POST", 201),
+    ]
