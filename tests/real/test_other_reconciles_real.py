@@ -1,4 +1,4 @@
-"""On a real API server, an apply keeps what other reconciles of the operator have written."""
+"""On a real API server, an apply keeps what other reconciles of the operator have written, and stops no pod."""
 
 from __future__ import annotations
 
@@ -21,15 +21,11 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_namespaced_child_of_a_predecessor_is_awaited,
     test_new_value_replaces_an_edit_of_a_held_key,
     test_object_can_pass_to_another_selector,
-    test_omitted_replicas_stop_no_pod,
     test_one_controller_can_change_its_labels,
-    test_one_replica_can_be_asked_for,
-    test_replicas_can_be_omitted,
     test_shared_apply_keeps_a_child_that_is_adopted_meanwhile,
     test_shared_apply_keeps_a_value_that_was_patched,
     test_shared_apply_keeps_a_value_without_a_manager,
     test_shared_apply_keeps_the_fields_of_another_parents_child,
-    test_taken_replicas_stop_no_pod,
     test_two_controllers_can_write_a_whole_table,
     test_two_controllers_keep_their_fields_of_the_reconciled_object,
     test_two_controllers_keep_their_labels,
@@ -37,6 +33,12 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_unowned_object_keeps_its_content,
 )
 from tests.controller.writes.test_races import Scene
+from tests.controller.writes.test_replicas import (  # noqa: F401
+    test_omitted_replicas_stop_no_pod,
+    test_one_replica_can_be_asked_for,
+    test_replicas_can_be_omitted,
+    test_taken_replicas_stop_no_pod,
+)
 from tests.real.clusters import Cluster
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

@@ -28,6 +28,8 @@ type FieldPath = tuple[str, ...]
 type Entry = dict[str, Any]
 """One item of `metadata.managedFields`."""
 
+BEFORE_FIRST_APPLY = "before-first-apply"
+"""The manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
 _MAX_NAME_BYTES = 128
 
 

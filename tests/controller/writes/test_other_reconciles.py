@@ -17,7 +17,7 @@ import pytest_asyncio
 from informer import KubeObject, Resource
 from informer._client.http import single_request
 from informer.controller import Context, Manager, RetryError
-from informer.resources import DEPLOYMENTS, NAMESPACES, STATEFUL_SETS
+from informer.resources import NAMESPACES
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, owners, reference
 from tests.controller.writes.test_races import ACCOUNTS, Scene, with_data
@@ -33,7 +33,7 @@ every_cache = pytest.mark.parametrize(
 
 @pytest_asyncio.fixture
 async def scene(server) -> AsyncIterator[Scene]:
-    for resource in (ACCOUNTS, DEPLOYMENTS, NAMESPACES, STATEFUL_SETS):
+    for resource in (ACCOUNTS, NAMESPACES):
         server.add_resource(resource)
     async with server.api_client() as api:
         yield await Scene(api, WEBSITES, "shop").create_parents()
@@ -375,16 +375,19 @@ async def test_two_controllers_keep_their_fields_of_the_reconciled_object(scene:
 
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"owned": False, "adopt": True}], ids=str)
 async def test_two_controllers_keep_their_labels(scene: Scene, options: Any) -> None:
-    """When two controllers apply different labels to an object at the same time, exactly one of them should raise."""
+    """When two controllers apply different labels to an object at the same time, one should raise until it is shared."""
     async with controllers(scene, scene.parents) as (first, second):
         results = await asyncio.gather(
             first.apply("a", CONFIG_MAPS, labelled(first="1"), **options),
             second.apply("a", CONFIG_MAPS, labelled(second="1"), **options),
             return_exceptions=True,
         )
-    result, error = sorted(results, key=lambda one: isinstance(one, ValueError))
-    assert str(error).endswith("Pass shared=True")
-    assert (await scene.get(CONFIG_MAPS))["metadata"]["labels"] == result.metadata.labels
+        result, error = sorted(results, key=lambda one: isinstance(one, ValueError))
+        assert str(error).endswith("Pass shared=True")
+        assert (await scene.get(CONFIG_MAPS))["metadata"]["labels"] == result.metadata.labels
+        refused, name = (first, "first") if error is results[0] else (second, "second")
+        both = await refused.apply("a", CONFIG_MAPS, labelled(**{name: "1"}), shared=True, **options)
+    assert both.metadata.labels == {"first": "1", "second": "1"}
 
 
 async def test_two_controllers_can_write_a_whole_table(scene: Scene) -> None:
@@ -433,84 +436,3 @@ async def test_apply_can_move_to_another_controller(scene: Scene, how: str) -> N
             await scene.delete(scene.parents, "a")
         result = await maps.apply("c", CONFIG_MAPS, labelled(new="1"))
     assert result.metadata.labels == {"user": "1", "new": "1"}
-
-
-# ---------------------------------------------------------------------- replicas
-
-
-def workload(**spec: Any) -> dict[str, Any]:
-    """Return a workload whose pods are never scheduled."""
-    pod = {"containers": [{"name": "web", "image": "web"}], "nodeSelector": {"absent": "yes"}}
-    template = {"metadata": {"labels": {"app": "c"}}, "spec": pod}
-    return NAME_ONLY | {"spec": {"selector": {"matchLabels": {"app": "c"}}, "template": template, **spec}}
-
-
-async def replicas(scene: Scene, resource: Resource = DEPLOYMENTS) -> int:
-    return (await scene.get(resource))["spec"].get("replicas", 1)
-
-
-@asynccontextmanager
-async def deploying(scene: Scene, cache: Any, resource: Resource = DEPLOYMENTS) -> AsyncIterator[Stepped]:
-    """Start an operator whose informer of workloads has these options, or that has no such informer."""
-    async with managing(nullcontext(scene.api)) as manager:
-        if cache is not None:
-            await manager.factory.informer(resource, namespace=scene.namespace, **cache).wait_for_sync()
-        yield Stepped(manager, scene, scene.parents, "parents")
-
-
-@pytest.mark.parametrize("cache", [{}, {"managed_fields": False}, {"metadata_only": True}, None], ids=str)
-@pytest.mark.parametrize("options", [{}, {"owned": False}, {"owned": False, "adopt": True}], ids=str)
-async def test_omitted_replicas_stop_no_pod(scene: Scene, cache: Any, options: Any) -> None:
-    """When a body stops setting `replicas`, it should raise, until a shared apply has set the present value."""
-    await scene.apply("a", DEPLOYMENTS, workload(replicas=5), **options)
-    async with deploying(scene, cache) as parents:
-        for body in (workload(), workload(replicas=None)):
-            with pytest.raises(ValueError, match="from 5 pods to one.* set replicas to 1.* with shared=True"):
-                await parents.apply("a", DEPLOYMENTS, body, **options)
-        await parents.apply("a", DEPLOYMENTS, NAME_ONLY | {"spec": {"replicas": 5}}, shared=True)
-        await parents.apply("a", DEPLOYMENTS, workload(), **options)
-    assert await replicas(scene) == 5
-
-
-@pytest.mark.parametrize("resource", [DEPLOYMENTS, STATEFUL_SETS], ids=str)
-async def test_one_replica_can_be_asked_for(scene: Scene, resource: Resource) -> None:
-    """When omitting `replicas` has raised, `replicas: 1` should scale the workload down."""
-    async with deploying(scene, {}, resource) as parents:
-        await parents.apply("a", resource, workload(replicas=3))
-        with pytest.raises(ValueError, match="from 3 pods to one"):
-            await parents.apply("a", resource, workload())
-        await parents.apply("a", resource, workload(replicas=1))
-    assert await replicas(scene, resource) == 1
-
-
-@pytest.mark.parametrize(("applied", "scaled", "expected"), [(0, None, 1), (1, None, 1), (5, 7, 7)])
-@pytest.mark.parametrize("cache", [{}, None], ids=["cached", "no cache"])
-async def test_replicas_can_be_omitted(scene: Scene, cache: Any, applied: int, scaled: Any, expected: int) -> None:
-    """When a workload has at most one pod, or an autoscaler has scaled it, a body should be able to omit `replicas`."""
-    async with deploying(scene, cache) as parents:
-        await parents.apply("a", DEPLOYMENTS, workload(replicas=applied))
-        if scaled:
-            await scene.scale(DEPLOYMENTS, scaled)
-        await parents.apply("a", DEPLOYMENTS, workload())
-    assert await replicas(scene) == expected
-
-
-async def test_taken_replicas_stop_no_pod(scene: Scene) -> None:
-    """When `take_fields_of` would remove `replicas`, it should raise, until a shared apply has set the present value."""
-    await scene.create(DEPLOYMENTS, **workload(replicas=5))
-    async with deploying(scene, {}) as parents:
-        with pytest.raises(ValueError, match="from 5 pods to one"):
-            await parents.apply("a", DEPLOYMENTS, workload(), adopt=True, take_fields_of=["user"])
-        await parents.apply("a", DEPLOYMENTS, NAME_ONLY | {"spec": {"replicas": 5}}, shared=True)
-        await parents.apply("a", DEPLOYMENTS, workload(), adopt=True, take_fields_of=["user"])
-    assert await replicas(scene) == 5
-
-
-@pytest.mark.parametrize("options", [{}, {"owned": False, "adopt": True}], ids=str)
-async def test_body_that_never_had_replicas_needs_no_read(scene: Scene, options: Any) -> None:
-    """When a body without `replicas` is applied again and no informer has the workload, it should send one request."""
-    async with scene.reconciling("a") as context:
-        await context.apply(DEPLOYMENTS, workload(paused=True), **options)
-        with mock.patch.object(single_request, "request", wraps=request) as sent:
-            await context.apply(DEPLOYMENTS, workload(paused=True), **options)
-    assert sent.call_count == 1

@@ -26,15 +26,13 @@ from informer._core.errors import ApiError, InformerError
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer._listerwatcher import timeouts
-from informer.controller._writes.managed_fields import Entry, FieldPath, Path, entries, manager_name
+from informer.controller._writes.managed_fields import BEFORE_FIRST_APPLY, Entry, FieldPath, Path, entries, manager_name
 from informer.controller._writes.migration import transfers
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
 
 _log = logging.getLogger("informer.controller")
 
-BEFORE_FIRST_APPLY = "before-first-apply"
-"""The manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
 _PAUSE_SECONDS = 0.05
 """The pause after a conflict while fields are given back."""
 

@@ -12,7 +12,7 @@ from typing import Any
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._failures import Refusal
-from informer.controller._writes.managed_fields import Entry, entries
+from informer.controller._writes.managed_fields import BEFORE_FIRST_APPLY, Entry, entries
 from informer.controller._writes.noop.merge_patch import value_at
 
 _WORKLOADS = {
@@ -30,6 +30,8 @@ def is_omitted(resource: Resource, body: Mapping[str, Any]) -> bool:
 
 def would_be_removed(obj: KubeObject, manager: str, take_from: Collection[str]) -> bool:
     """Return whether only our apply owns `replicas`, once it has taken the fields of the managers in `take_from`."""
+    if not entries(obj):
+        return BEFORE_FIRST_APPLY in take_from
 
     def is_replaced(entry: Entry) -> bool:
         is_our_apply = (entry.get("manager"), entry.get("operation")) == (manager, "Apply")
