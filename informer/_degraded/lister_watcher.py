@@ -403,11 +403,11 @@ class DegradedListerWatcher[T]:
         except AttributeError:
             raise self._wrong_type(item) from None
         key = item.key  # docs/on-call.md reads this variable from the stack of a blocked process
-        if not self._warned:
-            self._validator.misspelt.look_into(raw)
         # A quarantined object is validated again even if it has not changed, because the verdict may depend on state
         # outside the object, such as a set of known-bad keys.
         value, problems = self._validator(item.object)
+        if not self._warned and not is_known_bad(problems):
+            self._validator.misspelt.look_into(raw)
         if problems:
             return Withheld(key, item.uid, item.resource_version, self._record(item, problems))
         if key in self._bad:
@@ -433,7 +433,7 @@ class DegradedListerWatcher[T]:
         No check can read such an object, but `Lister.last_valid` must still learn whether its key is known-bad.
         """
         if problems := self._known_bad_problems(entry.key):
-            entry = evolve(entry, problems=(*entry.problems, *problems))
+            entry = evolve(entry, problems=tuple(problems))
         return self._ledger.add(entry)
 
     def _known_bad_problems(self, key: str) -> Sequence[Problem]:

@@ -1,16 +1,19 @@
-"""Validates one object: runs every check, so that all invalid fields are reported together, and then the decoder."""
+"""Validates one object: runs every check, so that all invalid fields are reported together, and then the decoder.
+
+A known-bad key ends the validation at once, because it may be listed for a check or a decoder that hangs on the object.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
 
 from informer._codec.fields import Projection
 from informer._core.arguments import describe_argument
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
-from informer._core.problems import Path, Problem, is_known_bad
+from informer._core.problems import KnownBadProblem, Path, Problem
 from informer._degraded.identity import with_identity_of
 from informer._degraded.other_fields import without_other_fields
 from informer._models import decode_errors, secret_fields
@@ -55,7 +58,9 @@ class Validator:
         )
         self.misspelt = MisspeltPaths(fields)
         self.refusals: Counter[str] = Counter()
-        self._others = tuple(check for check in self._checks if check not in compiled)
+        self._compiled = [(position, check) for position, check in enumerate(self._checks) if check in compiled]
+        self._others = [(position, check) for position, check in enumerate(self._checks) if check not in compiled]
+        self._others.sort(key=lambda other: not isinstance(other[1], KnownBadKeys))
 
     def __call__(self, obj: KubeObject) -> tuple[object, Sequence[Problem]]:
         """Return the decoded value and the object's problems. The value must not be used if there are problems.
@@ -76,22 +81,24 @@ class Validator:
 
     def _validate(self, obj: KubeObject, refusals: Counter[str]) -> tuple[object, Sequence[Problem], list[Problem]]:
         """Return the decoded value, the problems, and those of them that cannot quote another field."""
+        findings: dict[int, Sequence[Problem]] = {}
+        for position, check in self._checks_to_run(obj):
+            if found := _run(check, obj):
+                if known_bad := [problem for problem in found if isinstance(problem, KnownBadProblem)]:
+                    refusals[f"{_name(check)} refuses them"] += 1
+                    return obj, known_bad, [*known_bad]
+                findings[position] = found
         problems: list[Problem] = []
         harmless: list[Problem] = []
-        decode = self.decode
-        passed = self._projection is None or self._projection.passes(obj.raw)
-        for check in self._others if passed else self._checks:
-            if found := _run(check, obj):
-                problems += found
-                harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
-                name = "the check of known-bad keys" if isinstance(check, KnownBadKeys) else _name(check)
-                refusals[f"{name} refuses them"] += 1
-                if is_known_bad(found):  # the key may be listed because the decoder hangs on this object
-                    decode = None
+        for position, found in sorted(findings.items()):
+            check = self._checks[position]
+            problems += found
+            harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
+            refusals[f"{_name(check)} refuses them"] += 1
         if problems:
             problems = self._without_secrets_of_model(problems, obj)
         value: object = obj
-        if decode is not None:
+        if (decode := self.decode) is not None:
             try:
                 value = with_identity_of(obj, decode(obj))
             except MemoryError:
@@ -113,6 +120,16 @@ class Validator:
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
         return value, problems and _bounded(self._without_passwords(problems, obj)), harmless
 
+    def _checks_to_run(self, obj: KubeObject) -> Iterator[tuple[int, Check]]:
+        """Yield the checks that may reject an object, each with its position in the caller's list.
+
+        The known-bad keys are first. The compiled checks are last, because they all run in one pass, and any other check
+        may call `known_bad`.
+        """
+        yield from self._others
+        if self._projection is not None and not self._projection.passes(obj.raw):
+            yield from self._compiled
+
     def _without_passwords(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the decoder and the other checks from quoting a field that a schema declares a password."""
         for check in self._checks:
@@ -131,7 +148,7 @@ class Validator:
 def _quotes_no_other_field(check: Check, problem: Problem) -> bool:
     if type(check) is FieldCheck:  # its rule sees one value, and its exceptions have no path
         return bool(problem.path) and not problem.value.startswith(("{", "["))
-    return type(check) is SchemaCheck or is_known_bad([problem])
+    return type(check) is SchemaCheck
 
 
 def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:
@@ -179,8 +196,6 @@ def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:
     different = list(dict.fromkeys(problems))
     if len(different) <= _MOST:
         return different
-    if is_known_bad(different[_MOST:]):  # this problem must not be cut off, because `Lister.last_valid` depends on it
-        different.sort(key=lambda problem: not is_known_bad([problem]))
     return [*different[:_MOST], Problem((), "", f"and {len(different) - _MOST} more problems")]
 
 
@@ -200,4 +215,6 @@ def _refuse_coroutine_function(function: object, role: str) -> None:
 def _name(function: object) -> str:
     if isinstance(function, FieldCheck):
         return f"the check of {function.path}"
+    if isinstance(function, KnownBadKeys):
+        return "the check of known-bad keys"
     return getattr(function, "__qualname__", None) or type(function).__qualname__

@@ -25,8 +25,10 @@ _RBAC = "rbac.authorization.k8s.io"  # Its objects are often named after users, 
 def known_bad(keys: Container[str], /, *, reason: str = "its key is among the known-bad keys") -> Check:
     """Return a check that quarantines every object whose key is in `keys`.
 
-    Such an object does not reach the informer's `model` or `decode`, so you can exclude an object on which they hang or
-    run out of memory. The other checks still run. `Lister.last_valid` returns None for the quarantined object.
+    Such an object reaches no other check, no `model` or `decode`, no index and no reconcile function, so you can exclude
+    an object on which they hang or run out of memory. A controller's finalizer function still runs. The position in
+    `checks` does not matter, but if you call this check from a check of your own, the earlier checks may have run. The
+    object's entry lists no other problem, and `Lister.last_valid` returns None for it.
 
     If the informer has a `model` or `decode`, it does not decode the object's deletion either, so handlers receive the
     last cached state. If you call this check from a check of your own, that applies only once the object is

@@ -1,4 +1,4 @@
-"""An object whose key is known-bad never reaches the decoder."""
+"""An object whose key is known-bad reaches no other check, and no decoder, index or reconcile function."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ def out_of_memory(_obj: KubeObject) -> object:
         pytest.param(pickle.loads(pickle.dumps(KNOWN_BAD)), id="pickled"),
     ],
 )
-async def test_known_bad_object_is_checked_but_not_decoded(check) -> None:
-    """When a known-bad object is listed, changed and deleted, the other checks should run but the decoder should not."""
+async def test_known_bad_object_is_neither_checked_nor_decoded(check) -> None:
+    """When a known-bad object is listed, changed and deleted, no later check and no decoder should run."""
     source = DegradedListerWatcher(
         Scripted([bad("x")], events=[bad("x", "2"), DELETED]),
-        checks=[check, checks.duration("spec.drainTimeout")],
+        checks=[check, out_of_memory, checks.duration("spec.drainTimeout")],
         decode=out_of_memory,
     )
     (listed,) = (await source.list(ListOptions())).items
     changed, deleted = await receive(source)
-    assert [problem.path_text for problem in listed.entry.problems] == ["", "spec.drainTimeout"]
+    assert [problem.path_text for problem in listed.entry.problems] == [""]
     assert (changed.entry.problems, deleted.last, len(source.quarantine)) == (listed.entry.problems, None, 0)
 
 

@@ -71,7 +71,7 @@ async def test_relist_does_not_report_the_same_validation_errors_again(
 
 async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> None:
     """When an object is both malformed and on a user's denylist, and the user then clears the denylist, the next relist
-    should notify event handlers again with only the remaining validation error.
+    should notify event handlers again with the validation error, which the key had hidden.
     """
     keys, summaries = {"default/a"}, []
     fake = source()
@@ -82,7 +82,7 @@ async def test_new_validation_errors_of_an_unchanged_object_reach_handlers() -> 
         keys.clear()
         await informer.relist()
         await asyncio.sleep(1)
-    assert [("known-bad" in text, "missing unit" in text) for text in summaries] == [(True, True), (False, True)]
+    assert [("known-bad" in text, "missing unit" in text) for text in summaries] == [(True, False), (False, True)]
 
 
 @pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
