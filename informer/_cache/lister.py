@@ -6,6 +6,7 @@ import builtins
 from collections.abc import Callable, Collection, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
 from typing import Any, overload
 
+from informer._cache import completeness
 from informer._cache.group import CacheGroup
 from informer._cache.misses import Misses, is_possible_key
 from informer._cache.state import IndexData, State
@@ -131,20 +132,24 @@ class Lister[T]:
         self._misses.require_listable(namespace, states[0])
         return states
 
-    def _require_up_to_date(self, states: Sequence[State[T]], namespace: str | None = None) -> None:
-        """Raise `IncompleteError` if the source may have objects that have not reached `states`."""
-        if namespace and (own := self._caches.get(namespace)) is not None:
-            caches = {namespace: own}
-        else:
-            caches = {**self._caches}  # copied in one atomic step, because another thread may be changing it
-        if not caches:
-            raise IncompleteError(f"the informer of {self._resource} watches no namespace")
-        for name, cache in caches.items():
-            if reason := cache.why_behind():
-                where = f" in {name}" if name else ""
-                raise IncompleteError(f"the cache of {self._resource}{where} may lack objects: {reason}")
-        if len(caches) > len(states):  # in another thread, a namespace has synced since `states` was taken
-            raise IncompleteError(f"the cache of {self._resource} may lack objects: a namespace is being added")
+    def _require_complete(
+        self, states: Sequence[State[T]], namespace: str | None = None, selector: str = "", index: str | None = None
+    ) -> None:
+        """Raise `IncompleteError` if a read of `states` may lack objects, and tell the calling reconcile about it."""
+
+        def find_gap(states: Sequence[State[T]]) -> completeness.Gap | None:
+            gap = completeness.unreadable_objects(self._caches, states, namespace, selector)
+            if gap is None and index is not None:
+                gap = completeness.unindexed_objects(self._caches, states, index)
+            return gap or completeness.unreceived_objects(self._resource, self._caches, states, namespace)
+
+        gap = find_gap(states)
+        if gap is None:
+            return
+        if (reads := current_reads.get()) is not None:
+            recovery = completeness.Recovery(gap, lambda: find_gap(self._states(namespace or None)))
+            reads.add_refusal(recovery.is_complete)
+        raise IncompleteError(gap.message, gap.keys)
 
     @property
     def synced(self) -> bool:
@@ -289,14 +294,13 @@ class Lister[T]:
         states = self._states_to_list(namespace)
         moves = _moves(states) if require_complete else 0
         if require_complete:
-            _require_complete(states, namespace, label_selector)
-            self._require_up_to_date(states, namespace)
+            self._require_complete(states, namespace, label_selector)
         items: builtins.list[Item[T]] = []
         for state in states:  # each dict is copied in one atomic step, because another thread may be writing
             if (bucket := state.namespaces.get(namespace) if namespace else state.items) is not None:
                 items += bucket.values()
         if require_complete:  # again, because another thread may have quarantined an object meanwhile
-            _require_complete(states, namespace, label_selector)
+            self._require_complete(states, namespace, label_selector)
             if _moves(states) != moves:  # an object may have been quarantined only between the two checks
                 # Not `self.list`, because a subclass that converts the result would convert it twice.
                 return Lister.list(self, namespace=namespace, label_selector=label_selector, require_complete=True)
@@ -342,8 +346,9 @@ class Lister[T]:
             )
         moves = _moves(states) if require_complete else 0
         if require_complete:
-            _require_complete_index(index, states)
-            self._require_up_to_date(states)
+            for state in states:
+                _index(index, state)  # an unknown index name is reported first
+            self._require_complete(states, index=index)
         found: builtins.list[Item[T]] = []
         for state in states:
             data = state.indexes.get(index) if isinstance(index, str) else None  # `_index` reports an unhashable name
@@ -352,7 +357,7 @@ class Lister[T]:
             if (bucket := data.buckets.get(value)) is not None:
                 found += bucket.values()
         if require_complete:
-            _require_complete_index(index, states)  # again, because another thread may have changed the state meanwhile
+            self._require_complete(states, index=index)  # again, because another thread may have changed the state
             if _moves(states) != moves:  # an object may have been missing only between the two checks
                 return Lister.by_index(self, index, value, require_complete=True)  # not `self.by_index`; see `list`
         self._record_listing(states, found)
@@ -386,7 +391,7 @@ class Lister[T]:
             ValueError: `label_selector` is malformed.
         """
         label_selector = optional_selector("label_selector", label_selector)
-        entries = _withheld(self._states_to_list(namespace), namespace, label_selector)
+        entries = completeness.withheld(self._states_to_list(namespace), namespace, label_selector)
         if (reads := current_reads.get()) is not None:
             reads.add_withheld(self._resource, entries)
         return entries
@@ -523,34 +528,3 @@ def _union[T](parts: Sequence[dict[str, T]]) -> dict[str, T]:
     for part in parts[1:]:
         union |= part
     return union
-
-
-def _withheld[T](states: Sequence[State[T]], namespace: str | None, label_selector: str) -> Sequence[QuarantinedObject]:
-    buckets = [state.quarantined_in.get(f"{namespace}", {}) if namespace else state.quarantined for state in states]
-    entries = [quarantined.withheld.entry for bucket in buckets for quarantined in [*bucket.values()]]
-    if label_selector:
-        matches = compile_label_selector(label_selector)
-        entries = [entry for entry in entries if matches(entry.metadata.labels)]
-    return entries
-
-
-def _require_complete[T](states: Sequence[State[T]], namespace: str | None = None, label_selector: str = "") -> None:
-    if withheld := [entry.key for entry in _withheld(states, namespace, label_selector)]:
-        raise IncompleteError(f"{len(withheld)} objects in scope cannot be read: {_first_keys(withheld)}", withheld)
-    if unidentifiable := sum(state.unidentifiable for state in states):
-        raise IncompleteError(f"{unidentifiable} objects have no usable, unique key and may be in scope")
-
-
-def _require_complete_index[T](name: str, states: Sequence[State[T]]) -> None:
-    """Raise `IncompleteError` if any object is missing from an index, including one that the index
-    function failed for.
-    """
-    indexes = [_index(name, state) for state in states]  # an unknown index name is reported first
-    _require_complete(states)
-    if failed := [key for index in indexes for key in [*index.failed]]:
-        message = f"the function of index {name!r} failed for {len(failed)} objects: {_first_keys(failed)}"
-        raise IncompleteError(message, failed)
-
-
-def _first_keys(keys: Sequence[str]) -> str:
-    return ", ".join(keys[:5]) + (", …" if len(keys) > 5 else "")

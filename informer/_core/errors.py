@@ -271,6 +271,8 @@ class IncompleteError(InformerError):
     An object is omitted if it is quarantined, if it has no usable and unique key, or if the index function of a
     `by_index` read raised an exception for it. Any object may be missing while the cache does not receive changes.
 
+    If a reconcile fails after this error, it is retried within about a second once the read would succeed.
+
     Attributes:
         keys: The keys of the omitted objects. It is empty if they are unknown.
     """

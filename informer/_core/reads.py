@@ -10,7 +10,7 @@ size. It is indexed by key when a write asks about its resource, and an entry be
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import NamedTuple, Protocol
 
@@ -56,9 +56,15 @@ class Read(NamedTuple):
 
 
 class Reads:
-    """What one reconcile has read, and which quarantined objects its listings have omitted."""
+    """What one reconcile has read, and which quarantined objects its listings have omitted.
+
+    Attributes:
+        is_complete_again: If a read has raised `IncompleteError`, this returns whether the last such read would now
+            succeed. It outlasts `close`.
+    """
 
     def __init__(self) -> None:
+        self.is_complete_again: Callable[[], bool] | None = None
         self._is_open = True
         self._resources: defaultdict[tuple[str, str], _ResourceReads] = defaultdict(_ResourceReads)
         # The quarantined objects by uid, under the identity of that mapping and the listing's namespace and selector.
@@ -94,6 +100,11 @@ class Reads:
         """Record the objects that were quarantined during a listing, by uid. The mapping must not change afterwards."""
         if self._is_open:
             self._omissions[id(quarantined), namespace, label_selector] = quarantined
+
+    def add_refusal(self, is_complete_again: Callable[[], bool]) -> None:
+        """Record that a read has raised `IncompleteError`."""
+        if self._is_open:
+            self.is_complete_again = is_complete_again
 
     # ------------------------------------------------------------------ queries
 

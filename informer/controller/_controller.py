@@ -255,9 +255,9 @@ class Controller[M = KubeObject](Runner):
         Args:
             key: The object's `namespace/name`, or `name` if it is cluster-scoped. A key without an object is not
                 reconciled. For work that belongs to no object, use `Manager.singleton`.
-            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0. An object's
-                first cleanup, and the first reconcile after a requeue's `Deadline` has passed, have priority 1. A
-                reconcile's retries keep the priority that you give it.
+            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0. Only a
+                priority above 1 goes before an object's first cleanup, and before the first reconcile after a requeue's
+                `Deadline` has passed. A reconcile's retries keep the priority that you give it.
 
         Raises:
             ValueError: `key` does not have that form.

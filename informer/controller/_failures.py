@@ -29,7 +29,8 @@ class RetryError(DelayingError):
         args: The message.
         delay: The time until the retry, in seconds or as a `timedelta`, which replaces the backoff. It is raised to
             at least `Backoff.initial`. A change to the object still triggers a reconcile immediately, unless the failed
-            reconcile made that change itself.
+            reconcile made that change itself. The delay also ends at the `Deadline` of the object's last requeue, and
+            once a cache that raised `IncompleteError` in this reconcile is complete again.
 
     Raises:
         ValueError: `delay` is not finite.

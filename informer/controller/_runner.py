@@ -155,6 +155,7 @@ class Runner(ABC):
                     if work := self._begin(queue, item, writer, free):
                         tasks.create_task(work, name=f"run for {item.key}")
                     else:
+                        queue.return_turn()
                         free.release()
                 for helper in helpers:
                     helper.cancel()
@@ -285,6 +286,8 @@ class Runner(ABC):
             queue.add(item.key)
         if isinstance(outcome, Exception):
             self._failing.on_failure(item.key, writes.reconciled, outcome)
+            if writes.reads.is_complete_again is not None:
+                queue.retry_when(item.key, writes.reads.is_complete_again)
         elif writes.finalizing or not isinstance(writes.object, QuarantinedObject):  # Otherwise nothing was called.
             self._failing.forget(item.key)
             queue.on_result(item.key, outcome, held_seconds=run.seconds)

@@ -46,8 +46,8 @@ from informer._core.arguments import (
 from informer._core.seconds import as_seconds, total_seconds
 from informer._core.timers import tick_seconds
 
-_OLDEST_EVERY = 5
-"""To prevent starvation, every n-th `get` returns the key that has waited longest, whatever its priority."""
+TURNS_PER_ROUND = 5
+"""To prevent starvation, the last turn of each round goes to a key that would otherwise have to wait."""
 _BATCH = 32
 """The number of due keys that are moved to the queue at a time. Moving 100,000 would block the event loop for 0.1 s."""
 _DEADLINE_FLOOR_SECONDS = 0.2
@@ -119,7 +119,6 @@ class Entry[K: Hashable](msgspec.Struct, gc=False, eq=False):
     Attributes:
         due: The time at which the key should next be processed, or None if that has not been requested.
         priority: The priority with which the key will next be processed.
-        level: While the key is waiting, the priority by which it is ordered. `UrgentQueue` can raise it above `priority`.
         failures: The number of consecutive failures.
         retry_at: The time of the retry after the last failure. A change may cause the key to be processed earlier.
         is_retry_requested: Whether `retry_at` comes from the delay of a `RetryError`, and not from the backoff.
@@ -131,7 +130,6 @@ class Entry[K: Hashable](msgspec.Struct, gc=False, eq=False):
     key: K
     due: float | None = None
     priority: int = 0
-    level: int = 0
     failures: int = 0
     retry_at: float | None = None
     is_retry_requested: bool = False
@@ -171,11 +169,10 @@ class WorkQueue[K: Hashable]:
     def __init__(self, *, backoff: Backoff = Backoff()) -> None:
         self._backoff = backoff
         self._entries: dict[K, Entry[K]] = {}
-        self._waiting = _Waiting[K]()
+        self._waiting = Waiting[K]()
         self._delayed = _Delayed[K]()
         self._available = asyncio.Semaphore(0)  # Counts the waiting keys that no `get` has claimed yet.
         self._timer: asyncio.Handle | None = None
-        self._handed_out = 0
         self._time_slice = TimeSlice()
         self._closed = False
 
@@ -210,8 +207,7 @@ class WorkQueue[K: Hashable]:
             entry.request(due, priority)
             self._place(entry, now)
         elif priority > entry.priority:
-            entry.priority = priority
-            self._waiting.raise_level(entry, priority)
+            self._waiting.raise_priority(entry, priority)
 
     async def get(self) -> WorkItem[K] | None:
         """Wait for the next key, and reserve it until `done` or `postpone` is called.
@@ -230,8 +226,7 @@ class WorkQueue[K: Hashable]:
             self._available.release()  # Wake the next waiting `get`, so that it returns too.
             return None
         now = self._now()
-        self._handed_out += 1
-        entry = self._waiting.pop(oldest=self._handed_out % _OLDEST_EVERY == 0)
+        entry = self._waiting.pop()
         assert entry.due is not None
         if entry.retry_at is not None and entry.retry_at <= now:
             entry.retry_at = None  # The backoff has elapsed, so another failure counts.
@@ -330,7 +325,7 @@ class WorkQueue[K: Hashable]:
         """
         self._closed = True
         self._entries = {key: entry for key, entry in self._entries.items() if entry.item is not None}
-        self._waiting, self._delayed = _Waiting(), _Delayed()
+        self._waiting, self._delayed = Waiting(), _Delayed()
         if self._timer is not None:
             self._timer.cancel()
         self._available.release()
@@ -340,7 +335,7 @@ class WorkQueue[K: Hashable]:
         return len(self._waiting)
 
     def _now(self) -> float:
-        """Return the event loop's time, after moving a batch of due keys from `_Delayed` to `_Waiting`."""
+        """Return the event loop's time, after moving a batch of due keys from `_Delayed` to `Waiting`."""
         try:
             now = asyncio.get_running_loop().time()
         except RuntimeError:
@@ -395,10 +390,15 @@ def seconds_to_deadline(requeue: Requeue, *, held_seconds: float) -> float:
     return math.inf if requeue.deadline_in is None else requeue.deadline_in
 
 
-class _Waiting[K: Hashable]:
-    """The keys that are ready for a worker, ordered both by priority and by age."""
+class Waiting[K: Hashable]:
+    """The keys that are ready for a worker, ordered both by priority and by age.
+
+    Attributes:
+        turns: The number of calls of `pop`. The last turn of each round goes to the oldest key.
+    """
 
     def __init__(self) -> None:
+        self.turns = 0
         self._by_age: OrderedDict[K, Entry[K]] = OrderedDict()
         self._by_priority: dict[int, OrderedDict[K, Entry[K]]] = {}
 
@@ -406,35 +406,40 @@ class _Waiting[K: Hashable]:
         return len(self._by_age)
 
     def add(self, entry: Entry[K]) -> None:
+        """Add an entry behind all others of its priority."""
         self._by_age[entry.key] = entry
-        entry.level = entry.priority
         self._add_to_level(entry)
 
-    def raise_level(self, entry: Entry[K], level: int) -> None:
-        """Move an entry to the back of a level if that is higher. Its position in the order by age does not change."""
-        if level > entry.level:
-            self._remove_from_level(entry)
-            entry.level = level
-            self._add_to_level(entry)
-
-    def pop(self, *, oldest: bool) -> Entry[K]:
-        entries = self._by_age if oldest else self._by_priority[max(self._by_priority)]
-        entry = next(iter(entries.values()))
+    def remove(self, entry: Entry[K]) -> None:
+        """Remove an entry that is waiting."""
         del self._by_age[entry.key]
         self._remove_from_level(entry)
+
+    def raise_priority(self, entry: Entry[K], priority: int) -> None:
+        """Move an entry behind all others of a higher priority. Its position in the order by age does not change."""
+        self._remove_from_level(entry)
+        entry.priority = priority
+        self._add_to_level(entry)
+
+    def pop(self) -> Entry[K]:
+        """Remove and return the entry whose turn it is."""
+        self.turns += 1
+        entries = self._by_priority[max(self._by_priority)] if self.turns % TURNS_PER_ROUND else self._by_age
+        entry = next(iter(entries.values()))
+        self.remove(entry)
         return entry
 
     def _add_to_level(self, entry: Entry[K]) -> None:
-        level = self._by_priority.get(entry.level)
+        level = self._by_priority.get(entry.priority)
         if level is None:
-            level = self._by_priority[entry.level] = OrderedDict()
+            level = self._by_priority[entry.priority] = OrderedDict()
         level[entry.key] = entry
 
     def _remove_from_level(self, entry: Entry[K]) -> None:
-        level = self._by_priority[entry.level]
+        level = self._by_priority[entry.priority]
         del level[entry.key]
         if not level:
-            del self._by_priority[entry.level]
+            del self._by_priority[entry.priority]
 
 
 class _Delayed[K: Hashable]:

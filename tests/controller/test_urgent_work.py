@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from eviction import Deadline
-from informer.controller import Requeue, RetryError
+from informer.controller import Backoff, Requeue, RetryError
+from informer.controller._urgent_queue import UrgentQueue
 from informer.testing import now
 from tests.controller.managing import named
 from tests.controller.operating import WEBSITES, operating
@@ -96,7 +97,7 @@ async def test_deadline_that_passes_during_a_reconcile_goes_first(server):
 
 
 async def test_urgent_keys_do_not_starve_the_others(server):
-    """When many cleanups are urgent, every fifth key should still be the one that has waited longest."""
+    """When many cleanups are urgent, every fifth key should still be a routine one."""
     order = []
 
     async def work(obj, _context):
@@ -115,3 +116,75 @@ async def test_urgent_keys_do_not_starve_the_others(server):
         order.clear()
         await asyncio.sleep(6)
     assert [name for name in order[:5] if not name.startswith("doomed")] == ["routine-1"]
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["while running", "before a restart"])
+async def test_mass_deletion_does_not_hold_up_a_new_object(server, restarts):
+    """When hundreds of slow cleanups are waiting, a new object should get the next worker that is free."""
+    clock = asyncio.get_running_loop().time
+    reconciled_at = {}
+
+    async def reconcile(obj, _context):
+        reconciled_at.setdefault(obj.name, clock())
+
+    async def clean_up(_obj, _context):
+        await asyncio.sleep(2)
+
+    def delete_all():
+        for number in range(200):
+            server.delete(WEBSITES, f"doomed-{number}", namespace="shop")
+
+    for number in range(200):
+        server.create(WEBSITES, named(f"shop/doomed-{number}", finalizers=[FINALIZER]))
+    if restarts:
+        delete_all()
+    async with operating(server, reconcile, lambda _, one: one.finalizer(FINALIZER, clean_up)):
+        await asyncio.sleep(10)
+        if not restarts:
+            delete_all()
+        await asyncio.sleep(21.5)
+        server.create(WEBSITES, named("shop/new"))
+        created_at = clock()
+        await asyncio.sleep(120)
+    assert reconciled_at["new"] - created_at == pytest.approx(0.5, abs=0.01)
+    assert [obj["metadata"]["name"] for obj in server.objects(WEBSITES)] == ["new"]
+
+
+async def take_all(queue):
+    keys = []
+    while len(queue):
+        item = await queue.get()
+        queue.on_reconcile(item.key)
+        queue.done(item, None)
+        keys.append(item.key)
+    return "".join(keys)
+
+
+def queue_with(urgent, **by_priority):
+    queue = UrgentQueue(Backoff())
+    for key in urgent:
+        queue.expedite(key)
+        queue.add(key)
+    for keys, priority in by_priority.items():
+        for key in keys:
+            queue.add(key, priority=priority)
+    return queue
+
+
+async def test_routine_keys_keep_their_usual_order():
+    """When urgent keys are waiting, the others should get every fifth turn, by priority and every fifth time by age."""
+    queue = queue_with("ABCDEFGHIJKLMNOPQRSTUVWX", z=-100, bcdef=0, a=1)
+    assert await take_all(queue) == "ABCDaEFGHbIJKLcMNOPdQRSTzUVWXef"
+
+
+async def test_high_priority_goes_first_but_does_not_starve_cleanups():
+    """When keys with a priority above 1 are waiting, they should go first, and urgent keys get every fifth turn."""
+    assert await take_all(queue_with("ABC", abcdefghi=2)) == "abcdAefghBiC"
+
+
+@pytest.mark.parametrize("is_urgent_first", [False, True])
+async def test_urgent_key_keeps_a_high_priority(is_urgent_first):
+    """When an urgent key also has a priority above 1, it should go before the other urgent keys."""
+    queue = queue_with("ABC" if is_urgent_first else "AB", C=2)
+    queue.expedite("C")
+    assert await take_all(queue) == "CAB"
