@@ -584,6 +584,9 @@ class Context:
         - It goes to the object being reconciled or has only metadata, and would remove a field of such an apply by
           another controller. This check relies on memory, so after a restart one removal can come before the error.
 
+        If a cache shows an object without any field, the first shared apply can wait for a second. Otherwise the object
+        could not be told from one that this apply has created, because the server records times to the second.
+
         When an old version is removed from a CRD, the API server rejects every apply to an object whose `managedFields`
         still refer to that version. The call repairs those entries and then retries. To do so, it needs either an
         informer for the kind or the RBAC verb `get`.

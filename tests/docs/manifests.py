@@ -9,7 +9,7 @@ import yaml
 from informer import Resource
 from informer.resources import CLUSTER_ROLES, CONFIG_MAPS
 from tests.crds import crd
-from tests.docs.pages import blocks
+from tests.docs.pages import blocks, key_hash
 from tests.real.clusters import CRDS
 
 GROUP_SUFFIX = ".kube-informer.test"
@@ -49,7 +49,9 @@ async def apply_a_file(scene, register):
     file.write_text("---\n".join([blocks("writes", "yaml")[0], TYPED_LIST, yaml.safe_dump_all(more)]))
     await scene.create(CONFIG_MAPS, "taken", data={"by": "user"})
     names = {"shop", "blog", "wiki"}
-    uids = [(await scene.create(scene.websites, name, spec={}))["metadata"]["uid"] for name in names]
+    roles = [f"website-{key_hash(f'{scene.namespace}/{name}')}" for name in names]
+    for name in names:
+        await scene.create(scene.websites, name, spec={})
     register(scene.manager)
     try:
         routes = {f"{name}-route" for name in names}
@@ -65,12 +67,12 @@ async def apply_a_file(scene, register):
             "since": "2024-01-01T00:00:00Z",
             "script": "echo $$",
         }
-        for uid in uids:
-            assert "ownerReferences" not in (await scene.cluster.get(CLUSTER_ROLES, f"website-{uid}"))["metadata"]
+        for role in roles:
+            assert "ownerReferences" not in (await scene.cluster.get(CLUSTER_ROLES, role))["metadata"]
         await scene.cluster.install(crd(group=late.group), late)
         await scene.until(late, lambda found: found.keys() == names)
     finally:
         await scene.manager.stop()
         await scene.cluster.delete(CRDS, definition["metadata"]["name"])
-        for uid in uids:
-            await scene.cluster.delete(CLUSTER_ROLES, f"website-{uid}")
+        for role in roles:
+            await scene.cluster.delete(CLUSTER_ROLES, role)

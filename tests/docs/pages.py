@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from hashlib import sha256
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -77,3 +78,8 @@ def tables(text: str) -> dict[str, list[list[str]]]:
         if rows:
             found[section.splitlines()[0]] = [[cell.strip() for cell in row.strip("|").split("|")] for row in rows[2:]]
     return found
+
+
+def key_hash(key: str) -> str:
+    """Return the hash of a Website's key that the recipes of writes.md use in names and labels."""
+    return sha256(key.encode()).hexdigest()[:32]

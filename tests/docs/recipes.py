@@ -18,7 +18,7 @@ from informer.controller import Manager
 from informer.testing import now
 from tests.controller.operating import CONFIG_MAPS, SECRETS
 from tests.docs.manifests import apply_a_file
-from tests.docs.pages import program
+from tests.docs.pages import key_hash, program
 from tests.real.clusters import Cluster, wait_until
 
 DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
@@ -141,8 +141,8 @@ async def react_to_another_kind(scene, register):
 
 async def write_to_another_namespace(scene, register):
     scene.names["GATEWAY"] = gateway = scene.other_namespace
-    website = await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
-    route = f"route-{website['metadata']['uid']}"
+    await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
+    route = f"route-{key_hash(f'{scene.namespace}/shop')}"
     register(scene.manager)
     await scene.until(CONFIG_MAPS, lambda found: found[route]["data"] == {"domain": "shop.test"}, gateway)
     await scene.cluster.delete(CONFIG_MAPS, route, namespace=gateway)

@@ -11,7 +11,7 @@ from informer.resources import CLUSTER_ROLES, CONFIG_MAPS, DEPLOYMENTS, EVENTS, 
 from informer.testing import now
 from tests.controller.managing import named
 from tests.controller.operating import WEBSITES
-from tests.docs.pages import blocks
+from tests.docs.pages import blocks, key_hash
 from tests.docs.recipes import user
 from tests.docs.scenes import Change, Operator
 from tests.docs.tenants import publish_domains
@@ -213,7 +213,9 @@ class TestWorkers(Websites):
             uid = self.site(pod[0])["metadata"]["uid"]
             owner = {"apiVersion": WEBSITES.api_version, "kind": "Website", "name": pod[0], "uid": uid}
             owners = [owner | {"controller": True}]
-            body = named(f"shop/{pod}", labels={"example.test/worker-of": uid}, ownerReferences=owners)
+            body = named(
+                f"shop/{pod}", labels={"example.test/worker-of": key_hash(f"shop/{pod[0]}")}, ownerReferences=owners
+            )
             self.server.create(PODS, body | {"status": {"phase": "Failed" if pod == "a-2" else "Running"}})
 
     def phases(self, name):
@@ -243,7 +245,7 @@ class TestManifests(Websites):
 
     def check_site(self, name):
         assert self.objects(CONFIG_MAPS)[f"{name}-settings"]["data"]["theme"] == "dark"
-        assert f"website-{self.site(name)['metadata']['uid']}" in self.objects(CLUSTER_ROLES)
+        assert f"website-{key_hash(f'shop/{name}')}" in self.objects(CLUSTER_ROLES)
 
 
 class TestThemes(Websites):
