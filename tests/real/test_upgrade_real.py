@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import sys
 from contextlib import asynccontextmanager
@@ -11,11 +12,12 @@ from typing import Any
 
 import pytest
 
-from informer.resources import DEPLOYMENTS, REPLICA_SETS
+from informer.resources import DEPLOYMENTS, PODS, REPLICA_SETS, STATEFUL_SETS
 from tests.controller.operating import owners
 from tests.docs.pages import ROOT
 from tests.processes import within
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.draining import Pool
 from tests.real.test_writes_real import Place
 from tests.released.shop_operator import CONFIG_MAPS, LEASES, SHOPS
 
@@ -122,3 +124,70 @@ async def test_operator_keeps_its_objects_after_an_upgrade(core: Cluster, place:
     assert {name for _, name in before if name.endswith("-record")} <= left.keys()
     assert not any(left[name].get("data") for name in SHARED & left.keys())
     assert not any(name.endswith("-archive") for name in await place.objects(DEPLOYMENTS))
+
+
+async def fields_and_pods(place: Place, season: str) -> dict[tuple[str, str], str]:
+    """Return all that a hand-over must keep, with a placeholder for the one value that the test changes."""
+    found = {}
+    for resource in (CONFIG_MAPS, DEPLOYMENTS, STATEFUL_SETS, PODS):
+        for name, one in (await place.objects(resource)).items():
+            metadata = one["metadata"]
+            annotations = metadata.get("annotations", {})
+            annotations.pop("kube-informer/applied-by", None)  # an upgrade may add it, and a rollback may remove it
+            kept = [metadata.get(field) for field in ("uid", "deletionTimestamp", "labels", "ownerReferences")]
+            text = json.dumps([*kept, annotations, one.get("data"), one.get("spec")], sort_keys=True)
+            found[resource.plural, name] = text.replace(season, "SEASON")
+    return found
+
+
+@pytest.mark.usefixtures("realapi_cluster")
+@pytest.mark.parametrize("last", ["rollback", "upgrade"])
+@pytest.mark.parametrize("release", ["bcac8368", "875d6445"], ids=["0.10.15", "0.11.1"])
+async def test_upgrade_and_rollback_lose_no_field_and_restart_no_pod(
+    core: Cluster, place: Place, tmp_path: Path, release, last
+):
+    """When an earlier release and today's library take turns, each should update the objects of the other, keep every
+    field and every pod, and be able to clean up.
+    """
+    await core.shell(f"git -C '{ROOT}' archive {release} informer eviction | tar -x -C '{tmp_path}'")
+    libraries = [ROOT, tmp_path] if last == "rollback" else [ROOT, tmp_path, ROOT]
+    pool, shops = Pool(core, place.name), ("books", "toys")
+    await pool.nodes(1)
+    await place.create(CONFIG_MAPS, "notices", data={"user": "kept"})
+
+    async def until_written(season: str) -> None:
+        def is_rolled_out(one: Any) -> bool:
+            status = one["status"]
+            return (status.get("observedGeneration"), status.get("readyReplicas")) == (one["metadata"]["generation"], 2)
+
+        def is_inspected(one: Any) -> bool:
+            return one["metadata"]["labels"].get("inspected") == season
+
+        await place.until(SHOPS, lambda found: all(one.get("status") == {"season": season} for one in found.values()))
+        await place.until(DEPLOYMENTS, lambda found: all(map(is_inspected, found.values())))
+        for resource in (DEPLOYMENTS, STATEFUL_SETS):
+            await place.until(resource, lambda found: all(map(is_rolled_out, found.values())))
+
+    async with running(core, "bazaar", tmp_path):
+        for name in shops:
+            await place.create(SHOPS, name, spec={"season": "season-0", "pod": pool.template("")["spec"]})
+        await until_written("season-0")
+    await place.patch(DEPLOYMENTS, "books-archive", {"metadata": {"annotations": {"note": "by a person"}}})
+    before = await fields_and_pods(place, "season-0")
+    assert sum(plural == "pods" for plural, _ in before) == 12
+
+    for turn, library in enumerate(libraries, start=1):
+        season = f"season-{turn}"
+        async with running(core, "bazaar", library):
+            for name in shops:
+                await place.patch(SHOPS, name, {"spec": {"season": season}})
+            await until_written(season)
+        assert await fields_and_pods(place, season) == before
+
+    async with running(core, "bazaar", libraries[-1]):
+        for name in shops:
+            await place.delete(SHOPS, name)
+        await place.until(SHOPS, lambda found: not found)
+    left = await place.objects(CONFIG_MAPS)
+    assert (left["notices"]["data"], left["stalls"].get("data")) == ({"user": "kept"}, None)
+    assert not any(name.endswith(("-record", "-archive")) for name in [*left, *await place.objects(DEPLOYMENTS)])
