@@ -105,8 +105,8 @@ def _require_namespace_of_owner(resource: Resource, key: str, owner_key: str) ->
     if owner_key.rpartition("/")[0] not in {"", key.rpartition("/")[0]}:
         raise ValueError(
             f"{resource} {key} cannot be owned by {owner_key}: an owner must be in the same namespace or"
-            " cluster-scoped, or else the garbage collector deletes the object; pass owned=False and do not set this"
-            " owner reference"
+            " cluster-scoped, or else the garbage collector deletes the object. Do not set this owner reference,"
+            " and pass owned=False if the call is apply(), create() or get_or_create()"
         )
 
 
@@ -152,7 +152,8 @@ async def safe_references(
         elif state is _OwnerState.OUT_OF_SCOPE:
             raise ValueError(
                 f"{resource} {key} is cluster-scoped and cannot be owned by a {reference['kind']}, which {state.value};"
-                " leave that owner reference out, pass owned=False, and delete the object in a finalizer"
+                " leave that owner reference out, pass owned=False if the call is apply(), create() or get_or_create(),"
+                " and delete the object in a finalizer"
             )
         else:
             rejection = _rejection(reconcile, f"{resource} {key}", reference, state) or rejection
