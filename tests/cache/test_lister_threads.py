@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from informer import IncompleteError, InformerError, Item, KubeObject, QuarantinedError, Withheld
+from informer._cache.instances import InstanceLister
 from informer._cache.lister import Lister
 from informer._cache.store import Cache
-from informer._informers.model_informer import _Instances
 from informer._models.reader import ModelledObject
 from tests.support import WIDGETS, Bench, bad, good, names, obj
 
@@ -159,7 +159,7 @@ async def test_typed_lister_never_returns_a_just_repaired_object_undecoded(read:
     """
     a = A.object
     modelled = good(ModelledObject(a.raw, a.name, a.namespace, a.uid, a.resource_version, instance=obj("instance")))
-    assert await outcomes([INVALID_A], read, modelled, lister_type=_Instances) == {"instance", IncompleteError}
+    assert await outcomes([INVALID_A], read, modelled, lister_type=InstanceLister) == {"instance", IncompleteError}
 
 
 @pytest.mark.long
