@@ -14,8 +14,8 @@ import pytest
 
 from informer import load_manifests
 from informer._codec import brackets, fields, kube_yaml, metadata
-from informer._core import reads
 from informer.controller._writes import managed_fields
+from informer.controller._writes.states import reads
 from tests.bench import growth_cases as jobs
 from tests.bench.growth import PeakMemory, line
 

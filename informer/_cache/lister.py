@@ -9,6 +9,7 @@ from typing import Any, overload
 from informer._cache import completeness
 from informer._cache.group import CacheGroup
 from informer._cache.misses import Misses, is_possible_key
+from informer._cache.read_hook import current_reads
 from informer._cache.state import IndexData, State
 from informer._cache.store import Cache
 from informer._core.arguments import describe_argument, wrong_type
@@ -23,7 +24,6 @@ from informer._core.errors import (
 from informer._core.objects import make_key
 from informer._core.problems import is_known_bad
 from informer._core.quarantined import QuarantinedObject
-from informer._core.reads import current_reads
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector, optional_selector
 from informer._listerwatcher.protocol import Item

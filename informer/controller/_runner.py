@@ -14,11 +14,11 @@ from typing import Any
 
 from eviction import Requeue
 from eviction._decide.pass_results import in_sensitive_reconcile
+from informer._cache.read_hook import current_reads
 from informer._core._aio import TimeSlice
 from informer._core.arguments import require_number
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
-from informer._core.reads import current_reads
 from informer._core.tasks import TaskGroup
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer.controller._cache_wait import is_unseen

@@ -18,9 +18,8 @@ concurrency). A stale base then causes 409 Conflict, and the stages are repeated
 Read `pipeline.py` first, then `verb.py`, which lists what a verb can supply. These two call into the stages' folders,
 which know nothing of verbs. The other modules support the stages:
 
-- `reconcile_writer.py` holds the state that the writes of one reconcile share. Its parts are
-  `observed_state.py`, the newest known state of each object, `baseline.py`, the state that the caller has read,
-  `own_changes.py`, what the reconcile has changed, and `calls.py`, which orders and times the calls.
+- `reconcile_writer.py` holds the state that the writes of one reconcile share. Its parts are `states/`, which defines
+  and tracks the known states of each object, and `calls.py`, which orders and times the calls.
 - `managed_fields.py` reads `metadata.managedFields`, and `migration/` rewrites them for `take_fields_of`.
 - `conditions.py` merges `status.conditions`.
 - `events.py` writes Events. They are sent in the background and do not pass through the pipeline.

@@ -12,9 +12,9 @@ from informer._core.resource import Resource
 from informer._core.tasks import QuietTask
 from informer._listerwatcher import timeouts
 from informer.controller._failures import is_bug, requested_wait
-from informer.controller._writes.observed_state import ObservedState
 from informer.controller._writes.record.history import History
 from informer.controller._writes.send.results import ObjectId, object_id
+from informer.controller._writes.states.observed_state import ObservedState
 
 type _Undo = Callable[[], Awaitable[None]]
 

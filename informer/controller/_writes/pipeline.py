@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer.controller._writes.managed_fields import is_partial
-from informer.controller._writes.own_changes import OwnChange
 from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
 from informer.controller._writes.ownership.deferred_owners import defer_owner
 from informer.controller._writes.ownership.owner_references import references_of
 from informer.controller._writes.reconcile_writer import may_have_been_stored
+from informer.controller._writes.states.own_changes import OwnChange
 from informer.controller._writes.verb import Attempt, Base, Verb
 
 
@@ -79,8 +79,8 @@ async def _run_stages(verb: Verb) -> KubeObject | None:
 def _plan(verb: Verb, base: Base | None, *, retries: int) -> Attempt:
     """Return a new attempt, planned against a state of the object."""
     intended = verb.intended(base)
-    before = base if isinstance(base, KubeObject) else None
-    attempt = Attempt(intended=intended, body=intended, base=base, before=before, retries=retries)
+    comparable_base = base if isinstance(base, KubeObject) else None
+    attempt = Attempt(intended=intended, body=intended, base=base, comparable_base=comparable_base, retries=retries)
     verb.plan(attempt)
     return attempt
 
@@ -88,8 +88,9 @@ def _plan(verb: Verb, base: Base | None, *, retries: int) -> Attempt:
 def _add_own_change(verb: Verb, attempt: Attempt) -> OwnChange:
     """Note an attempt before it is sent, because the server may store it even if it fails."""
     reconcile = verb.reconcile
-    may_be_decoded = attempt.before is not None and reconcile.observed.may_be_decoded(verb.resource, attempt.before)
-    change = OwnChange(attempt.body, attempt.before, may_be_decoded, attempt.has_precondition)
+    base = attempt.comparable_base
+    may_be_decoded = base is not None and reconcile.observed.may_be_decoded(verb.resource, base)
+    change = OwnChange(attempt.body, base, may_be_decoded, attempt.has_precondition)
     reconcile.own_changes.add(verb.resource, verb.key, change)
     return change
 
@@ -148,8 +149,8 @@ async def _record(verb: Verb, attempt: Attempt, response: KubeObject) -> None:
     if history.marker_checks is not None and _can_change_markers(verb):
         get_cached = partial(reconcile.writer.cached, verb.resource, verb.key)
         record = replace(record, markers=history.marker_checks.start(response, get_cached))
-        if attempt.before is not None:
-            history.add_own_marker_write(verb.write_id, attempt.before, response)
+        if attempt.comparable_base is not None:
+            history.add_own_marker_write(verb.write_id, attempt.comparable_base, response)
     earlier = history.add(verb.write_id, record)
     if earlier is not None:
         history.add_fights(await verb.find_fights(attempt, response, earlier), earlier)

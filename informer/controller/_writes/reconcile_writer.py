@@ -12,20 +12,20 @@ from informer._core.arguments import describe_argument
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject, make_key
 from informer._core.quarantined import QuarantinedObject
-from informer._core.reads import Reads
 from informer._core.resource import Resource
 from informer._models.reader import Reader
-from informer.controller._writes.baseline import Baselines
 from informer.controller._writes.calls import Calls
 from informer.controller._writes.event_subject import Subjects
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop.merge_patch import targeted_values
-from informer.controller._writes.observed_state import ObservedState
-from informer.controller._writes.own_changes import OwnChanges
 from informer.controller._writes.record.history import History
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.send.results import LastWrite, Write
 from informer.controller._writes.send.writer import Writer, decode_response
+from informer.controller._writes.states.baseline import Baselines
+from informer.controller._writes.states.observed_state import ObservedState
+from informer.controller._writes.states.own_changes import OwnChanges
+from informer.controller._writes.states.reads import Reads
 
 # The finalizers through which `kubectl delete --cascade=orphan|foreground` instructs the garbage collector.
 ORPHAN = "orphan"

@@ -56,7 +56,8 @@ class Attempt:
         intended: What the caller wants written, as `Verb.intended` describes it for the base.
         body: The body for this pass. It starts as `intended`, and the stages replace it with adjusted copies.
         base: The state that the pass is planned against. None if the object is unknown or assumed not to exist.
-        before: The state that stage 5 compares the response with. It starts as the base, unless that is quarantined.
+        comparable_base: The base in a form that the body and the response can be compared with. None if it has no such
+            form, for example because it is quarantined.
         retries: The number of earlier passes.
         has_precondition: The server will reject the request if the object no longer matches the base.
         owners: The owner references that stage 3 found safe to send.
@@ -67,7 +68,7 @@ class Attempt:
     intended: Mapping[str, Any]
     body: Mapping[str, Any]
     base: Base | None
-    before: KubeObject | None
+    comparable_base: KubeObject | None
     retries: int = 0
     has_precondition: bool = False
     owners: list[Reference] = Factory(list)
@@ -86,7 +87,7 @@ class Attempt:
         then used a later read, so the request fails and the next attempt checks again.
         """
         if not self.has_precondition:
-            self.base = self.before = state
+            self.base = self.comparable_base = state
             self.has_precondition = True
 
     def set_owners(self, owners: list[Reference]) -> None:
@@ -202,7 +203,7 @@ class Verb(ABC):
             label: The `verb` label for `informer_writes_total`.
             is_noop: Returns whether the write would leave a given state unchanged.
         """
-        current = self.reconcile.observed.current(self.resource, self.key)
+        current = self.reconcile.observed.newest_if_current(self.resource, self.key)
         if current is None or not is_noop(current):
             return None
         self.reconcile.writer.count(self.resource, label, "skipped")
@@ -284,12 +285,12 @@ class Verb(ABC):
         `result` is None if the request has failed, but may have been stored. The default suits an apply, which also
         removes fields that its body does not mention.
         """
-        if result is None or attempt.before is None or is_partial(attempt.before):
+        if result is None or attempt.comparable_base is None or is_partial(attempt.comparable_base):
             return None
-        if result.resource_version == attempt.before.resource_version:
+        if result.resource_version == attempt.comparable_base.resource_version:
             return attempt.body
-        was_applied = partial(_may_be_applied, attempt.before)  # any other field was removed by another client
-        return merge_patch.with_removals(attempt.body, attempt.before.to_dict(), result.to_dict(), was_applied)
+        was_applied = partial(_may_be_applied, attempt.comparable_base)  # any other field was removed by another client
+        return merge_patch.with_removals(attempt.body, attempt.comparable_base.to_dict(), result.to_dict(), was_applied)
 
     def history_record(self, attempt: Attempt, response: KubeObject) -> WriteRecord:  # noqa: ARG002 - for subclasses
         """Return what the next reconcile should know about this write."""
@@ -297,9 +298,9 @@ class Verb(ABC):
 
     def loop_evidence(self, attempt: Attempt, response: KubeObject) -> LoopEvidence | None:
         """Return what this write has changed, so that the warning about a hot loop can name it."""
-        if attempt.before is None:
+        if attempt.comparable_base is None:
             return None
-        return FieldChanges(self.resource, attempt.body, attempt.before, response)
+        return FieldChanges(self.resource, attempt.body, attempt.comparable_base, response)
 
     async def find_fights(
         self,
@@ -308,9 +309,9 @@ class Verb(ABC):
         earlier: WriteRecord,  # noqa: ARG002 - for subclasses
     ) -> list[WriteFight]:
         """Describe what was undone since the previous reconcile made the same write, which `earlier` records."""
-        if attempt.before is None:
+        if attempt.comparable_base is None:
             return []
-        return WriteFight.field_reverted(self.resource, attempt.body, attempt.before, response)
+        return WriteFight.field_reverted(self.resource, attempt.body, attempt.comparable_base, response)
 
     def needs_another_request(self, response: KubeObject) -> bool:  # noqa: ARG002 - for subclasses
         """Return whether another attempt must follow this successful one, planned against the response."""

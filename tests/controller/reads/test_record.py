@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from informer import Problem
-from informer._core import reads as module
-from informer._core.reads import current_reads
+from informer._cache.read_hook import current_reads
+from informer.controller._writes.states import reads as module
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website
 
 

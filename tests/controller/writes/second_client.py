@@ -18,8 +18,8 @@ from typing import Any
 from unittest import mock
 
 from informer import ApiError, KubeObject, Resource
+from informer._cache.read_hook import current_reads
 from informer._client.http import single_request
-from informer._core.reads import current_reads
 from informer.controller import Condition, Context, RetryError
 from informer.resources import CONFIG_MAPS
 from tests.controller.managing import managing

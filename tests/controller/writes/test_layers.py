@@ -8,11 +8,11 @@ PREFIX = "informer.controller._writes."
 
 # From the ground up. A folder or module may import from the rows above its own, and a folder also from itself.
 LAYERS = [
-    ["__init__", "conditions", "event_delivery", "event_subject", "managed_fields"],
+    ["__init__", "conditions", "event_delivery", "managed_fields"],
     ["events"],
     ["noop", "send"],
-    ["baseline", "observed_state", "own_changes", "record"],
-    ["calls"],
+    ["record", "states"],
+    ["calls", "event_subject"],
     ["reconcile_writer"],
     ["encode", "migration", "ownership"],
     ["verb"],

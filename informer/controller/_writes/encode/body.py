@@ -20,10 +20,10 @@ from informer._core.resource import Resource
 from informer._core.versions import is_older
 from informer._models import write_back
 from informer._models.reader import ModelledObject
-from informer.controller._writes.baseline import Baseline
 from informer.controller._writes.encode.instances import InstanceWriter, ReconciledModel, StatusMode, StoredObject
 from informer.controller._writes.encode.json_values import Body
 from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.states.baseline import Baseline
 
 # For each resource, the fields of type MicroTime. The server rejects them unless they have six fractional digits.
 _MICRO_TIMES: Mapping[tuple[str, str], Sequence[tuple[str, ...]]] = {
@@ -201,7 +201,7 @@ def _baseline_from_lister(reconcile: ReconcileWriter, resource: Resource, state:
 def _is_current(reconcile: ReconcileWriter, resource: Resource, state: KubeObject) -> bool:
     if is_older(state.resource_version, reconcile.written_version(resource, state.key)):
         return False
-    if reconcile.observed.current(resource, state.key) is not None:
+    if reconcile.observed.newest_if_current(resource, state.key) is not None:
         return True
     # After a write with an unknown outcome, the retried reconcile must send the same patch as the failed one.
     is_cached = state is reconcile.writer.cached(resource, state.key)

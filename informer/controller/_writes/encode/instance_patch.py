@@ -8,9 +8,9 @@ from typing import Any
 from informer._codec.json_equality import same_json
 from informer._core.objects import KubeObject
 from informer._core.problems import Path
-from informer.controller._writes.baseline import Baseline
 from informer.controller._writes.conditions import CONDITIONS
 from informer.controller._writes.noop.merge_patch import value_at, with_value
+from informer.controller._writes.states.baseline import Baseline
 
 
 class InstanceBody(dict[str, Any]):

@@ -4,7 +4,7 @@ A class says less than the stored object: it lacks some fields, adds defaults, a
 comparison itself is done by `models.write_back`. This module gives it three values, and guesses keys for new fields:
 
 - `written` is the caller's body, as `JsonEncoder` encodes it.
-- `stored` is the object that the caller read (see `baseline.py`). Without a baseline, and in an apply, it is the latest
+- `stored` is the object that the caller read (see `states/`). Without a baseline, and in an apply, it is the latest
   state that we know.
 - `read` is `stored` after a round trip through the model. Where `written` equals `read`, the caller changed nothing.
 
@@ -33,7 +33,6 @@ from informer._models.overlay import Overlay
 from informer._models.position import Position, undeclared
 from informer._models.reader import Reader, UnfitError, trial_reader
 from informer._models.write_back import WriteBack, WriteMode
-from informer.controller._writes.baseline import Baseline
 from informer.controller._writes.conditions import CONDITIONS
 from informer.controller._writes.encode import unset_defaults
 from informer.controller._writes.encode.instance_patch import InstanceBody, InstancePatch
@@ -41,6 +40,7 @@ from informer.controller._writes.encode.json_values import Body, JsonEncoder
 from informer.controller._writes.managed_fields import is_partial, outlives_apply
 from informer.controller._writes.noop import merge_patch
 from informer.controller._writes.send.writer import Writer
+from informer.controller._writes.states.baseline import Baseline
 
 _SET_BY_SERVER = ("uid", "resourceVersion", "creationTimestamp", "generation")
 

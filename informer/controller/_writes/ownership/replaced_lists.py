@@ -23,13 +23,13 @@ from informer._codec.raw_json import decode_json
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.problems import Path, path_text
-from informer._core.reads import Read
 from informer._core.resource import Resource
 from informer._core.versions import is_older
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop.merge_patch import is_noop
-from informer.controller._writes.own_changes import OwnChange
 from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.states.own_changes import OwnChange
+from informer.controller._writes.states.reads import Read
 
 type Replaced = Mapping[Path, Any]
 """The new value of each field that a patch replaces as a whole. None stands for a removed field."""
@@ -135,11 +135,11 @@ def _changes_by_others(known: Any, now: Any, own: list[OwnChange], path: Path) -
     for change in own:
         if not _writes(change.fields, path):
             continue
-        whole_before = change.whole_before
-        before = _items(whole_before.to_dict(), path) if whole_before else expected
+        whole_base = change.whole_base
+        before = _items(whole_base.to_dict(), path) if whole_base else expected
         after = _items(change.after.to_dict() if change.after else now, path)
         added, removed = after - before, before - after
-        if not (whole_before and change.after and change.has_precondition):
+        if not (whole_base and change.after and change.has_precondition):
             # The difference may include another client's change, so count only what the attempt has asked for.
             sent = _items(change.fields, path)
             added, removed = _among(added, sent), removed - _among(removed, sent)

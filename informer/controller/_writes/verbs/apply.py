@@ -68,8 +68,8 @@ The pause is random, so that reconciles that compete for one object do not confl
 class Apply(Verb):
     """One call of `Context.apply`.
 
-    An apply is never planned against a quarantined object. So `attempt.before` is the state that `choose_base` or
-    `recover` returned, even after `prepare` has replaced `attempt.base`.
+    An apply is never planned against a quarantined object. So `attempt.comparable_base` is the state that
+    `choose_base` or `recover` returned, even after `prepare` has replaced `attempt.base`.
     """
 
     def __init__(self, reconcile: ReconcileWriter, spec: ApplySpec) -> None:
@@ -112,13 +112,13 @@ class Apply(Verb):
     def plan(self, attempt: Attempt) -> None:
         """Decide whether the request has force, and whether it carries the resourceVersion of its base."""
         last = self._last_record()
-        repeated = if_repeated(self._spec, last, attempt.before)
+        repeated = if_repeated(self._spec, last, attempt.comparable_base)
         situation = Situation(
-            standing=provenance.standing(self.reconcile, self.resource, attempt.before),
+            standing=provenance.standing(self.reconcile, self.resource, attempt.comparable_base),
             retries=attempt.retries,
             has_met_field_conflict=self._has_met_field_conflict,
             has_only_held_fields=repeated is not None and repeated.holds_all,
-            is_only_contributor=self._is_only_contributor(attempt.before),
+            is_only_contributor=self._is_only_contributor(attempt.comparable_base),
             is_remembered=last is not None and attempt.base is last.uncached,
             finalizing=self.reconcile.finalizing,
         )
@@ -201,8 +201,8 @@ class Apply(Verb):
 
     async def check_ownership(self, attempt: Attempt) -> None:
         """Raise if the object must be left alone, or would lose pods by accident."""
-        if attempt.before is not None:
-            await self._require_appliable(attempt.before)
+        if attempt.comparable_base is not None:
+            await self._require_appliable(attempt.comparable_base)
         await apply_checks.require_replicas_kept(self.reconcile, self._spec, attempt, self._last_record())
 
     async def _require_appliable(self, base: KubeObject) -> None:
@@ -222,18 +222,18 @@ class Apply(Verb):
         An apply that removes our last reference leaves the object to those other owners, even if they were just
         deleted.
         """
-        if attempt.before is None:
+        if attempt.comparable_base is None:
             return False
-        ours = managed_fields.owner_uids(attempt.before, {self._spec.manager, *self._spec.take_from})
+        ours = managed_fields.owner_uids(attempt.comparable_base, {self._spec.manager, *self._spec.take_from})
         return bool(ours - {one["uid"] for one in wanted})
 
     # ------------------------------------------------------------------ stage 4: send
 
     async def prepare(self, attempt: Attempt) -> None:
         """Try force in a dry run, wait for a new object to age, preserve the marker, or take over fields."""
-        if attempt.before is None:
+        if attempt.comparable_base is None:
             return
-        base = attempt.before
+        base = attempt.comparable_base
         if self._force is Force.AFTER_DRY_RUN:  # not in stage 3, because it needs the checked owner references
             await apply_checks.require_takeable(self.reconcile, self._spec, attempt, self._last_record())
         if await would_look_like_creation(self.reconcile, self._spec, base):
@@ -244,7 +244,7 @@ class Apply(Verb):
 
     async def request(self, attempt: Attempt) -> Request:
         """Return the server-side apply."""
-        self._knew_object = attempt.before is not None
+        self._knew_object = attempt.comparable_base is not None
         return await apply_request(self.reconcile, self._spec, attempt, force=self._force is not Force.NO)
 
     async def send(self, request: Request) -> KubeObject:
@@ -269,7 +269,7 @@ class Apply(Verb):
         """Return the live object after a conflict or after repairing its `managedFields`. Raise any other error."""
         if not attempt.reached_send:
             raise error
-        was_create_only = attempt.before is None and attempt.has_precondition
+        was_create_only = attempt.comparable_base is None and attempt.has_precondition
         failure = classify_failure(self._spec, error, was_create_only=was_create_only, retries=attempt.retries)
         if failure is Failure.INVALID_FIELD:
             raise await explain_rejection(self.reconcile, self._spec, error) from None
@@ -284,7 +284,7 @@ class Apply(Verb):
         live = await self._read()
         if live and failure is Failure.FIELD_CONFLICT:
             self._has_met_field_conflict = True
-        elif _state_of(live) == _state_of(attempt.before):
+        elif _state_of(live) == _state_of(attempt.comparable_base):
             raise error  # the base was not stale, so the conflict has another cause, such as a ResourceQuota update
         return live
 
@@ -323,7 +323,7 @@ class Apply(Verb):
         """Describe a deletion, a reverted field, or fields of `take_fields_of` that have come back."""
         if earlier.uid != response.uid:
             return [WriteFight.deleted_again(self.resource, self.key)]
-        before = attempt.before
+        before = attempt.comparable_base
         if before is None:
             return []
         # Include the owner references, because another program may keep removing them.

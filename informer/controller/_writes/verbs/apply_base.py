@@ -47,7 +47,7 @@ async def choose_base(
         if live:
             return live
 
-    may_be_stale = cached is not None and last is None and observed.current(spec.resource, spec.key) is None
+    may_be_stale = cached is not None and last is None and observed.newest_if_current(spec.resource, spec.key) is None
     if needs_live_base(spec, cached, may_be_stale=may_be_stale):
         return await read()
     if cached and await _may_hide_other_parent(reconcile, spec, cached, wanted):

@@ -47,7 +47,7 @@ async def require_replicas_kept(
     """Raise if a body without `replicas` would scale a workload down."""
     if spec.shared or not replicas.is_omitted(spec.resource, spec.body):
         return
-    base = attempt.before
+    base = attempt.comparable_base
     if base is None and attempt.has_precondition:
         return  # the request can only create the object
     if base and entries(base):
@@ -63,7 +63,7 @@ async def require_replicas_kept(
 
 async def require_lists_kept(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> None:
     """Raise if an apply to the reconciled object would replace another manager's atomic list or map."""
-    if attempt.before is None or spec.adopt:
+    if attempt.comparable_base is None or spec.adopt:
         return
     if not spec.is_reconciled or not atomic_values.may_be_in(spec.body):
         return
@@ -74,7 +74,7 @@ async def require_lists_kept(reconcile: ReconcileWriter, spec: ApplySpec, attemp
         is_our_apply = manager in {spec.manager, reconcile.writer.name} and entry.get("operation") == "Apply"
         return not is_our_apply and manager not in spec.take_from
 
-    stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.before)
+    stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.comparable_base)
     at_risk = atomic_values.at_risk(stored, spec.body, is_another_managers)
     if at_risk:
         result = await dry_run_with_force(reconcile, spec, Attempt(spec.body, spec.body, stored, stored))
@@ -90,9 +90,9 @@ async def require_takeable(
 
     The dry run and the write have the same precondition, so the write takes exactly the fields that the dry run shows.
     """
-    assert attempt.before
+    assert attempt.comparable_base
     result = await dry_run_with_force(reconcile, spec, attempt)
     if result:  # otherwise the object is gone, which the apply itself will report
-        stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.before)
+        stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.comparable_base)
         once_held = last.held if last and last.uid == stored.uid else frozenset()
         shared_fields.require_takeable(reconcile, spec.resource, spec.manager, stored, result, once_held)

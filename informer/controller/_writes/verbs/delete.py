@@ -85,7 +85,7 @@ class Delete(Verb):
             return None
         if not any(reconcile.reads.omitted()):
             return None
-        obj = attempt.before
+        obj = attempt.comparable_base
         if obj is None or obj.uid != self._uid or reconcile.observed.may_be_decoded(self.resource, obj):
             obj = await self._read()
         if obj is None or obj.uid != self._uid:
@@ -95,7 +95,7 @@ class Delete(Verb):
     async def _leave_if_foreign(self, attempt: Attempt) -> KubeObject | None:
         if self._is_chosen():
             return None
-        known = attempt.before
+        known = attempt.comparable_base
         if known and await self._needs_no_read(known):
             return None
 
@@ -108,7 +108,7 @@ class Delete(Verb):
             await self._require_leavable(live)
             self._report_leaving(live)
             return self._stub("")
-        attempt.base = attempt.before = live
+        attempt.base = attempt.comparable_base = live
         attempt.has_precondition = not self._stays_ours(live)
         return None
 
@@ -244,7 +244,7 @@ class Delete(Verb):
         """Describe a recreated object. Deleting the same terminating object twice is not a fight."""
         if earlier.uid == response.uid:
             return []
-        return [WriteFight.created_again(self.resource, self.key, attempt.before)]
+        return [WriteFight.created_again(self.resource, self.key, attempt.comparable_base)]
 
 
 def _object_or_status(response: bytes) -> dict[str, Any]:

@@ -46,9 +46,9 @@ class Edit(MergePatch):
 
     def plan(self, attempt: Attempt) -> None:
         """Call the function. That cannot happen in `intended`, which is also called when the reconcile is cancelled."""
-        assert attempt.before
-        self._reject_repetition(attempt.before)
-        obj = self.reconcile.writer.kind_of.with_type_meta(self.resource, attempt.before)
+        assert attempt.comparable_base
+        self._reject_repetition(attempt.comparable_base)
+        obj = self.reconcile.writer.kind_of.with_type_meta(self.resource, attempt.comparable_base)
         patch = self._change.encode(self.reconcile, self.resource, obj)
         if "ownerReferences" in patch.get("metadata", ()):
             self.reconcile.history.add_owners(obj)
@@ -79,7 +79,7 @@ class Edit(MergePatch):
         if attempt.body:
             return await super().detect_noop(attempt)
         self.reconcile.writer.count(self.resource, patch_verb(self.subresource), "skipped")
-        return attempt.before
+        return attempt.comparable_base
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Check nothing, because the function has seen the lists of the state in the precondition."""

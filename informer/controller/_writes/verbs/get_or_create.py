@@ -36,14 +36,14 @@ class GetOrCreate(Apply):
     def _should_read(self) -> bool:
         observed = self.reconcile.observed
         last = self._last_record()  # looking the record up also keeps it for the next reconcile
-        current = observed.current(self.resource, self.key)
+        current = observed.newest_if_current(self.resource, self.key)
         if current:
             return is_partial(current)
         return last is not None or observed.newest(self.resource, self.key) is not None
 
     def _may_be_decoded(self) -> bool:
         observed = self.reconcile.observed
-        current = observed.current(self.resource, self.key)
+        current = observed.newest_if_current(self.resource, self.key)
         return current is not None and observed.may_be_decoded(self.resource, current)
 
     async def choose_base(self) -> None:
@@ -55,7 +55,7 @@ class GetOrCreate(Apply):
 
     async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
         """Return the existing object that `recover` has fetched after a conflict."""
-        return await self._accept(attempt.before) if attempt.before else None
+        return await self._accept(attempt.comparable_base) if attempt.comparable_base else None
 
     async def _accept(self, existing: KubeObject) -> KubeObject:
         await adoption.require_reusable(self.reconcile, self.resource, existing, await self.wanted_owners(self.body))

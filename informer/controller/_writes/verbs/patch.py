@@ -69,7 +69,7 @@ class MergePatch(Verb):
 
     async def choose_base(self) -> Base | None:
         """Return the object's current state if it is known. For the reconciled object, fall back to a stale state."""
-        current = self.reconcile.observed.current(self.resource, self.key)
+        current = self.reconcile.observed.newest_if_current(self.resource, self.key)
         if current and not is_another_object(self._uid, current.uid):
             self._uid = current.uid
             return current
@@ -136,7 +136,7 @@ class MergePatch(Verb):
         base = self._comparable = await self._comparable_base(attempt)
         if base is None:
             return None
-        attempt.before = base
+        attempt.comparable_base = base
 
         def is_noop(current: KubeObject) -> bool:
             # The cache may have moved on since the patch was planned, so both states must agree.
@@ -151,7 +151,7 @@ class MergePatch(Verb):
         if self._shows_patched_fields(attempt.base, attempt.body):
             if self._may_remove_hidden_fields(attempt):
                 return await self.reconcile.read(self.resource, self.key)
-            return attempt.before
+            return attempt.comparable_base
         if self._last_record is None:
             return None
         # The cache has only metadata, and we have sent this patch before. A mutating webhook may change the object on
@@ -160,9 +160,11 @@ class MergePatch(Verb):
 
     def _may_remove_hidden_fields(self, attempt: Attempt) -> bool:
         """Return whether a patch may look like a no-op only because `decode` has left out what the patch removes."""
-        if attempt.before is None or not self.reconcile.observed.may_be_decoded(self.resource, attempt.before):
+        if attempt.comparable_base is None or not self.reconcile.observed.may_be_decoded(
+            self.resource, attempt.comparable_base
+        ):
             return False
-        return self._can_remove(attempt.body) and self._is_noop(attempt.before, attempt.body)
+        return self._can_remove(attempt.body) and self._is_noop(attempt.comparable_base, attempt.body)
 
     def _can_remove(self, patch: Mapping[str, Any]) -> bool:
         return any(value is None or isinstance(value, list) for _, value in merge_patch.leaves(patch))
@@ -211,7 +213,7 @@ class MergePatch(Verb):
         items = replaced_lists.items_read(self.reconcile, self.resource, self.key, self._indexed_items())
         if not at_risk and not items:
             return
-        stored = attempt.before or self.reconcile.observed.newest(self.resource, self.key)
+        stored = attempt.comparable_base or self.reconcile.observed.newest(self.resource, self.key)
         if stored is None or not self._is_whole(stored) or is_another_object(self._uid, stored.uid):
             stored = await self._read_after_conflict()
         replaced_lists.require_nothing_undone(self.reconcile, self.resource, stored, at_risk)
@@ -406,7 +408,7 @@ class ScalePatch(MergePatch):
         comparable = None
         if self._has_plain_scale and _sets_only_replicas(attempt.body):
             comparable = await super()._comparable_base(attempt)
-        attempt.before = comparable  # the detection of fights and hot loops compares the two as well
+        attempt.comparable_base = comparable  # the detection of fights and hot loops compares the two as well
         return comparable
 
     async def check_lists(self, attempt: Attempt) -> None:

@@ -1,7 +1,7 @@
 """`Reads`, the record of what one reconcile has read: its argument, and the results of `Context.get` and of listers.
 
-A write consults this record to learn what the caller can have known. Listers find it through the context variable
-`current_reads`, so it includes the reads of the tasks and threads that the reconcile starts.
+A write consults this record to learn what the caller can have known. It is the `ReadHook` that listers find in a context
+variable, so it includes the reads of the tasks and threads that the reconcile starts.
 
 Most reconciles never consult the record. A listing is therefore kept by reference, at a cost that does not depend on its
 size. It is indexed by key when a write asks about its resource, and an entry becomes a `Read` only if its key is used.
@@ -11,34 +11,18 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextvars import ContextVar
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector
+from informer._listerwatcher.protocol import Item
 
 _MAX_STATES = 16
 """Of an object that a reconcile polls, the first state and the most recent ones are kept."""
 _MAX_UNINDEXED = 1_000_000
 """Listings are also indexed once they hold this many references, so that a reconcile that polls uses bounded memory."""
-
-
-class Listed(Protocol):
-    """One entry of a listing, such as an `Item` of a cache."""
-
-    @property
-    def key(self) -> str:
-        """The key of the object."""
-
-    @property
-    def uid(self) -> str:
-        """The uid of the object."""
-
-    @property
-    def object(self) -> object:
-        """The cached value."""
 
 
 class Read(NamedTuple):
@@ -86,7 +70,7 @@ class Reads:
         if self._is_open:
             self._of(resource).add(resource.version, key, obj, is_live=is_live, is_result=is_result)
 
-    def add_listing(self, resource: Resource, listing: Collection[Listed]) -> None:
+    def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:
         """Record the objects of a listing. The collection is not copied, so it must not change afterwards."""
         if self._is_open and listing:
             self._of(resource).add_listing(resource.version, listing)
@@ -152,10 +136,10 @@ class _ResourceReads:
     """
 
     def __init__(self) -> None:
-        self.listed: dict[str, Listed | QuarantinedObject] = {}
+        self.listed: dict[str, Item[Any] | QuarantinedObject] = {}
         self._states: defaultdict[tuple[str, str], list[Read]] = defaultdict(list)  # by API version and key
-        self._pending: defaultdict[str, dict[str, Listed]] = defaultdict(dict)  # by API version, and then by key
-        self._unindexed: list[tuple[str, Collection[Listed]]] = []
+        self._pending: defaultdict[str, dict[str, Item[Any]]] = defaultdict(dict)  # by API version, and then by key
+        self._unindexed: list[tuple[str, Collection[Item[Any]]]] = []
         self._unindexed_size = 0
 
     def add(self, version: str, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
@@ -180,7 +164,7 @@ class _ResourceReads:
         pending = (entry.object for entries in self._pending.values() for entry in entries.values())
         return recorded + [obj for obj in pending if isinstance(obj, KubeObject)]
 
-    def add_listing(self, version: str, listing: Collection[Listed]) -> None:
+    def add_listing(self, version: str, listing: Collection[Item[Any]]) -> None:
         self._unindexed.append((version, listing))
         self._unindexed_size += len(listing)
         if self._unindexed_size > _MAX_UNINDEXED:
@@ -197,7 +181,3 @@ class _ResourceReads:
                     self.add(version, key, pending.pop(key).object)  # the caller has seen both states
             pending.update(entries)
             self.listed.update(entries)
-
-
-current_reads: ContextVar[Reads | None] = ContextVar("informer_reads", default=None)
-"""The record of the reconcile in which the calling code runs. Outside a reconcile, nothing is recorded."""

@@ -1,11 +1,7 @@
 """Track the newest known state of each object during a reconcile, and whether that state can be trusted.
 
 A state comes from an informer's cache or from a response of the API server. Caches lag behind, so a cached state is
-ignored while this process has made a write to the object that the state does not include. There are three levels:
-
-- `last_seen` is the object as this reconcile last received it. It may be stale.
-- `newest` is the newest state that includes all writes of this process. Another writer may have changed it since.
-- `current` is `newest` if a later change cannot go unnoticed. Only such a state may be used to skip a write.
+ignored while this process has made a write to the object that the state does not include.
 """
 
 from __future__ import annotations
@@ -53,7 +49,7 @@ class ObservedState:
         """Return the newest known state of an object. None if there is none, or if it lacks a write of this process."""
         return self._newest(resource, key, self._writer.cached(resource, key))
 
-    def current(self, resource: Resource, key: str) -> KubeObject | None:
+    def newest_if_current(self, resource: Resource, key: str) -> KubeObject | None:
         """Return the newest state, but only if it was just read or if a watch event will report any change to it."""
         cached = self._writer.cached(resource, key)
         state = self._newest(resource, key, cached)

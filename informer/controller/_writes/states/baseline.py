@@ -1,9 +1,8 @@
 """Track the state of an object that the caller has read, so that a status patch can tell what the caller has changed.
 
-`ObservedState` has the newest state, which may include changes by other clients. If an instance were compared with
-that state, each of those changes would look like a field that the caller wants to set back. A *baseline* is instead the
-object as the reconcile function received it, or as `Context.get` or a lister returned it in a model, plus the fields that
-this reconcile has written since. Own writes are included so that a field can be set and then set back.
+If an instance were compared with the newest state, each change by another client would look like a field that the caller
+wants to set back. It is therefore compared with its baseline, which includes this reconcile's own writes so that a field
+can be set and then set back.
 
 An object has no baseline after a write whose fields we do not know, such as one reported by `Context.wrote`. Its
 instances are then compared with the newest state.

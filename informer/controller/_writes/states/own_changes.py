@@ -20,29 +20,29 @@ class OwnChange:
 
     Attributes:
         fields: The written fields, in the shape of the object.
-        before: The state that the attempt was planned against, if there was one.
-        may_be_decoded: An informer's `decode` may have left fields out of `before`.
-        has_precondition: The server accepts the attempt only if `before` is still the stored state.
+        base: The state that the attempt was planned against, if there was one.
+        may_be_decoded: An informer's `decode` may have left fields out of `base`.
+        has_precondition: The server accepts the attempt only if `base` is still the stored state.
         after: The response. None until there is one, and if the attempt has failed.
     """
 
     fields: Mapping[str, Any]
-    before: KubeObject | None
+    base: KubeObject | None
     may_be_decoded: bool
     has_precondition: bool
     after: KubeObject | None = None
 
     @property
-    def whole_before(self) -> KubeObject | None:
-        """The state before the attempt, unless it may lack fields."""
-        return None if self.before is None or self.may_be_decoded or is_partial(self.before) else self.before
+    def whole_base(self) -> KubeObject | None:
+        """The base, unless it may lack fields."""
+        return None if self.base is None or self.may_be_decoded or is_partial(self.base) else self.base
 
     def has_changed_spec(self) -> bool:
         """Return whether a written field outside `metadata` and `status` has another value than before."""
-        if self.before is None or self.after is None:
+        if self.base is None or self.after is None:
             return False
         spec = {name: value for name, value in self.fields.items() if name not in {"metadata", "status"}}
-        return bool(targeted_values(self.before.to_dict(), spec) != targeted_values(self.after.to_dict(), spec))
+        return bool(targeted_values(self.base.to_dict(), spec) != targeted_values(self.after.to_dict(), spec))
 
 
 class OwnChanges:
@@ -67,7 +67,7 @@ class OwnChanges:
         """Return the resourceVersion that our writes have led to from a state, with no known write by anyone else."""
         version = state.resource_version
         for change in self.of(resource, state.key):
-            if change.before and change.after and change.before.resource_version == version:
+            if change.base and change.after and change.base.resource_version == version:
                 version = change.after.resource_version
         return version
 
@@ -75,7 +75,7 @@ class OwnChanges:
         """Return the generation that our own changes to the spec have led to from a state."""
         generation = state.metadata.generation
         for change in self.of(resource, state.key):
-            generations = [one.metadata.generation for one in (change.before, change.after) if one]
+            generations = [one.metadata.generation for one in (change.base, change.after) if one]
             if generations == [generation, generation + 1] and change.has_changed_spec():
                 generation += 1
         return generation
