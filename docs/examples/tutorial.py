@@ -37,6 +37,11 @@ async def reconcile(website: Website, context: Context) -> None:
     await context.patch_status({"domain": domain}, ready)
 
 
+async def report(entry: QuarantinedObject, context: Context) -> None:
+    invalid = Condition("Ready", False, "Invalid", entry.safe_summary)
+    await context.patch_status({}, invalid)
+
+
 async def close(_website: Website | QuarantinedObject, context: Context) -> None:
     context.event("Closed", f"{context.key} is closed, and its domain is free")
 
@@ -47,6 +52,7 @@ async def run(manager: Manager) -> None:
         config_maps = manager.factory.informer(CONFIG_MAPS)
         controller = manager.controller(websites, reconcile)
         controller.owns(config_maps)
+        controller.on_quarantined(report)
         controller.finalizer("example.test/domain", close)
         await manager.run()
 

@@ -34,7 +34,7 @@ from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.daemon_threads import DaemonThread
 from informer._core.errors import ErrorLog, InformerError, SyncError
 from informer._core.functions import require_takes
-from informer._core.quarantined import QuarantinedObject
+from informer._core.quarantined import QuarantinedObject, is_unreported_edit
 from informer._core.seconds import as_optional_seconds
 from informer._listerwatcher.protocol import Withheld
 
@@ -155,6 +155,8 @@ class Handler[T]:
         call: The change that is being delivered, or None if the handler is idle.
         on_unreported_delete: Called for a deleted object that the callbacks get no delete for, because they never saw
             a valid state of it. The call bypasses the queue, so it may only schedule work, and must not raise.
+        on_unreported_edit: Called in the same way for a quarantined object whose generation has changed, if the
+            callbacks get no change for it because its problems are the same.
     """
 
     name: str
@@ -164,6 +166,7 @@ class Handler[T]:
     errors: ErrorLog = field(factory=lambda: ErrorLog(_log))
     on_removed: Callable[[Handler[T]], None] = field(default=lambda _: None)
     on_unreported_delete: Callable[[QuarantinedObject], None] | None = field(default=None, init=False)
+    on_unreported_edit: Callable[[QuarantinedObject], None] | None = field(default=None, init=False)
     batched: bool = field(default=False, init=False)
     _group: BackgroundTasks = field(init=False, repr=False)
     call: Delta[T] | None = field(default=None, init=False)
@@ -478,6 +481,13 @@ class HandlerRegistry[T]:
         for handler in self.registered:
             if handler.on_unreported_delete is not None and not handler.queue.saw_valid_state(withheld.key):
                 handler.on_unreported_delete(withheld.entry)
+
+    def still_quarantined(self, old: QuarantinedObject, new: QuarantinedObject) -> None:
+        """Report that the cache has received another state of a quarantined object, and that this is invalid too."""
+        if is_unreported_edit(old, new):
+            for handler in self.registered:
+                if handler.on_unreported_edit is not None:
+                    handler.on_unreported_edit(new)
 
     @property
     def consumers(self) -> int:

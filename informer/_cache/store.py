@@ -101,6 +101,8 @@ class Cache[T]:
         for key, held in old.quarantined.items():
             if state.get(key) is None:
                 self.handlers.quarantined_deleted(held.withheld)
+            elif (still_held := state.quarantined.get(key)) is not None:
+                self.handlers.still_quarantined(held.withheld.entry, still_held.withheld.entry)
         self.handlers.put_list(deltas, awaited=self.awaited)
         self.awaited = False
         for kind, found in deltas.items():
@@ -147,10 +149,13 @@ class Cache[T]:
         """Apply one watch event to the store, and queue the resulting changes for the handlers."""
         version = event.resource_version
         if not isinstance(event, Item):
+            held = self.state.quarantined.get(event.key)
             if isinstance(event, Withheld):
                 self.recorder.undecodable()
+                if held is not None:
+                    self.handlers.still_quarantined(held.withheld.entry, event.entry)
             else:
-                if (held := self.state.quarantined.get(event.key)) is not None:
+                if held is not None:
                     self.handlers.quarantined_deleted(held.withheld)
                 if is_older(version, self.version):  # a DELETED event may carry an old version (kubernetes#58545)
                     version = ""

@@ -17,7 +17,7 @@ from informer._core import fix_commands
 from informer._core._base_errors import ContentNotKeptError
 from informer._core.arguments import require_instance, require_string
 from informer._core.constant_reasons import is_constant
-from informer._core.objects import ObjectMeta
+from informer._core.objects import KubeObject, ObjectMeta
 from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
 from informer._core.resource import Resource, require_resource
 
@@ -206,6 +206,19 @@ def same_for_handlers(old: QuarantinedObject, new: QuarantinedObject) -> bool:
         and old.metadata.deletion_timestamp == new.metadata.deletion_timestamp
         and tuple(old.metadata.finalizers) == tuple(new.metadata.finalizers)
     )
+
+
+def is_unreported_edit(old: QuarantinedObject, new: QuarantinedObject) -> bool:
+    """Return whether an object's generation has changed, although its handlers see no difference between two states."""
+    return old.metadata.generation != new.metadata.generation and old.uid == new.uid and same_for_handlers(old, new)
+
+
+def kept_object(entry: QuarantinedObject) -> KubeObject | None:
+    """Return the unvalidated content of a quarantined object, or None if it was not kept or is not strict JSON."""
+    raw = entry._raw.raw
+    if raw is None or not raw.startswith(b"{") or raw_json.text_problem(raw) or raw_json.json_problem(raw):
+        return None
+    return KubeObject(raw, entry.name, entry.namespace, entry.uid, entry.resource_version)
 
 
 def _any_integer(digits: str) -> int | float:

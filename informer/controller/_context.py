@@ -105,7 +105,8 @@ class Context:
         """The object being reconciled, as a `KubeObject` with all of its fields, even if the controller has a model.
 
         Raises:
-            QuarantinedError: The object is invalid and therefore quarantined. This can happen only in a finalizer.
+            QuarantinedError: The object is invalid and therefore quarantined. This can happen only in a finalizer, or
+                in the function of `Controller.on_quarantined`.
             RuntimeError: This is the context of a singleton.
         """
         obj = self._with_finalizer or self._reconciled("object", "read objects from an informer's lister").object

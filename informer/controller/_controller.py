@@ -12,6 +12,7 @@ from typing import Any, Self
 
 from eviction import Requeue
 from informer._cache.instances import instance_of
+from informer._cache.state import State
 from informer._core.arguments import describe_argument, require_string
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import (
@@ -22,8 +23,9 @@ from informer._core.errors import (
     QuarantinedError,
     error_for_log,
 )
-from informer._core.functions import is_asynchronous
+from informer._core.functions import is_asynchronous, require_takes
 from informer._core.objects import KubeObject, make_key
+from informer._core.problems import is_known_bad
 from informer._core.quarantined import QuarantinedObject
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._models.reader import ModelledObject, UnfitError
@@ -32,7 +34,7 @@ from informer.controller._finalizers import remove_finalizer
 from informer.controller._metrics import ControllerMetrics
 from informer.controller._names import name_set
 from informer.controller._runner import Runner, Work, checked_result
-from informer.controller._triggers import needs_model, require_all_objects, require_whole_objects
+from informer.controller._triggers import BACKGROUND, needs_model, require_all_objects, require_whole_objects
 from informer.controller._unselected import Unselected, require_choice
 from informer.controller._urgent_queue import UrgentQueue
 from informer.controller._workqueue import Backoff, WorkItem
@@ -45,6 +47,7 @@ _log = logging.getLogger("informer.controller")
 
 type Reconcile[M = KubeObject] = Callable[[M, Context], Awaitable[Requeue | None]]
 type Finalize[M = KubeObject] = Callable[[M | QuarantinedObject, Context], Awaitable[Requeue | None]]
+type OnQuarantined = Callable[[QuarantinedObject, Context], Awaitable[Requeue | None]]
 
 
 class Controller[M = KubeObject](Runner):
@@ -94,6 +97,7 @@ class Controller[M = KubeObject](Runner):
         self._on_deleted: Callable[[M], object] | None = None
         # Deleted objects, by key, that have not yet been passed to `on_deleted`.
         self._deleted: dict[str, list[Any]] = {}
+        self._on_quarantined: OnQuarantined | None = None
         self._reported_wrong_scope = False
         self._triggers.listen(
             informer,
@@ -102,6 +106,7 @@ class Controller[M = KubeObject](Runner):
             reads_withheld=True,
             on_change=self._on_change,
             bypasses_changed=self._has_lost_finalizer,
+            goes_to_on_quarantined=self._goes_to_on_quarantined,
         )
 
     def __repr__(self) -> str:
@@ -248,6 +253,35 @@ class Controller[M = KubeObject](Runner):
         self._on_deleted = function
         return self
 
+    def on_quarantined(self, function: OnQuarantined, /) -> Self:
+        """Register a function that is called instead of the reconcile function while an object is quarantined.
+
+        Use it to tell the object's owner what is wrong, with
+        `await context.patch_status({}, Condition("Ready", False, "Invalid", entry.safe_summary))`. Your reconcile
+        function must set the same condition, even before an early return, or the condition stays after the fix.
+
+        The function runs in the leader, through the work queue. It is called at startup, when an object is
+        quarantined, and when its problems or its `metadata.generation` change. Changes to valid objects go first.
+        `owns`, `watches` and `add` trigger it too. It is not called for an object that is being deleted, or whose key
+        is known-bad.
+
+        Args:
+            function: A coroutine function that receives the `QuarantinedObject` and a `Context`, and has the same
+                results and retries as the reconcile function. It replaces any function that was registered earlier.
+
+        Returns:
+            This controller, so that calls can be chained.
+
+        Raises:
+            TypeError: `function` cannot be called with two arguments.
+        """
+        require_takes(function, 2, "the function of on_quarantined")
+        self._on_quarantined = function
+        for state in self._states():
+            for key in state.quarantined:
+                super().add(key, priority=BACKGROUND)
+        return self
+
     def add(self, key: str, /, *, priority: int = 0) -> None:
         """Enqueue a reconcile, for example after an event outside the cluster. Do nothing unless this process is the
         leader.
@@ -271,9 +305,13 @@ class Controller[M = KubeObject](Runner):
 
     # ------------------------------------------------------------------ running
 
+    def _states(self) -> list[State[Any]]:
+        return [scope.cache.state for scope in runtime_of(self.informer).scopes.values()]
+
     def _all_keys(self) -> Iterable[str]:
-        states = [scope.cache.state for scope in runtime_of(self.informer).scopes.values()]
-        return chain(*[[*state.items, *state.quarantined] for state in states])
+        valid = [[*state.items] for state in self._states()]
+        quarantined = [[*state.quarantined] for state in self._states()]
+        return chain(*valid, *quarantined)
 
     def _helpers(self) -> Iterable[Work]:
         return [self._unselected.run()]
@@ -321,7 +359,7 @@ class Controller[M = KubeObject](Runner):
         """Call the reconcile function, first adding the controller's finalizer if the object lacks it.
 
         If the object is being deleted, call the finalize function instead, provided that the object has that
-        finalizer. A quarantined object can be finalized, but is never reconciled.
+        finalizer. Any other quarantined object can only go to the function of `on_quarantined`.
         """
         obj = writes.object
         assert obj is not None
@@ -340,12 +378,22 @@ class Controller[M = KubeObject](Runner):
                 self._unselected.on_finalized(obj)
             return result
         if isinstance(obj, QuarantinedObject):
-            return None
+            if self._on_quarantined is None or not self._goes_to_on_quarantined(obj):
+                return None
+            call = _call_with_context(self._on_quarantined, self._argument(obj, writes), context)
+            return await checked_result(call, self._on_quarantined)
         if self._finalize is not None and (has_former or not has_current):
             obj = await context._set_finalizer(self._finalizer, present=True, formerly=self._formerly)
             self._rate_limit.start(obj.key)  # Adding the finalizer took time, so the rate limit counts from here.
         call = _call_with_context(self._reconcile, self._argument(obj, writes), context)
         return await checked_result(call, self._reconcile)
+
+    def _goes_to_on_quarantined(self, obj: object) -> bool:
+        """Return whether the function of `on_quarantined` is the one to call for a state of an object."""
+        if self._on_quarantined is None or not isinstance(obj, QuarantinedObject):
+            return False
+        # A known-bad key takes an object away from the program, and its owner has nothing to fix.
+        return not obj.terminating and not is_known_bad(obj.problems)
 
     def _argument(self, obj: KubeObject | QuarantinedObject, writes: ReconcileWriter) -> Any:
         """Return the object to pass to the caller's function. A model is instantiated anew, as the function may modify
@@ -458,7 +506,7 @@ class Controller[M = KubeObject](Runner):
 
 
 def _call_with_context[T](function: Callable[[Any, Context], T], obj: Any, context: Context) -> T:
-    """Call a reconcile or finalizer function. If its parameters do not fit, say what they should be."""
+    """Call one of the caller's functions. If its parameters do not fit, say what they should be."""
     try:
         return function(obj, context)
     except TypeError as error:

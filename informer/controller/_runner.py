@@ -179,8 +179,8 @@ class Runner(ABC):
         """Requeue a key with a delay if its next reconcile has to wait, and return whether it was requeued.
 
         A reconcile waits for the per-key rate limit, and also if the key's reconciles keep repeating the same write.
-        A key is requeued without a delay to reset its failure count, which neither a recreated object nor a finalizer
-        should inherit.
+        A key is requeued without a delay to reset its failure count, which neither a recreated object nor
+        another function, such as the finalizer, should inherit.
         """
         history = self._histories.get(item.key)
         if item.failures and history and history.are_failures_obsolete(obj):
@@ -275,6 +275,7 @@ class Runner(ABC):
         outcome = run.outcome()
         history = writes.history
         run.warn_of_loop(failed=isinstance(outcome, Exception))
+        history.note_validity(writes.object, writes.own_version)
         if fight := history.end_reconcile(writes.object, outcome, self._backoff_in_fights):
             self._reporter.slowed_down(item.key, fight)
         if not history.is_empty:
@@ -288,7 +289,7 @@ class Runner(ABC):
             self._failing.on_failure(item.key, writes.reconciled, outcome)
             if writes.reads.is_complete_again is not None:
                 queue.retry_when(item.key, writes.reads.is_complete_again)
-        elif writes.finalizing or not isinstance(writes.object, QuarantinedObject):  # Otherwise nothing was called.
+        elif not writes.has_skipped_quarantined:
             self._failing.forget(item.key)
             queue.on_result(item.key, outcome, held_seconds=run.seconds)
         delay = queue.done(item, None if isinstance(outcome, TerminalError) else outcome)

@@ -20,6 +20,7 @@ from informer._core.errors import (
     NotSyncedError,
 )
 from informer._core.objects import KubeObject
+from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer.controller._cache_wait import is_terminating
@@ -30,7 +31,7 @@ _log = logging.getLogger("informer.controller")
 
 
 BACKGROUND = -100
-"""The low priority of keys that come from the initial list or a resync, so that real changes are reconciled first."""
+"""The low priority of keys from the initial list or a resync, and of quarantined objects, so that changes go first."""
 
 
 @define(eq=False)
@@ -63,6 +64,7 @@ class Triggers:
         reads_withheld: bool = False,
         on_change: Callable[[Change[Any]], None] | None = None,
         bypasses_changed: Callable[[Any, Any], bool] = lambda _old, _new: False,
+        goes_to_on_quarantined: Callable[[object], bool] = lambda _obj: False,
     ) -> None:
         """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
@@ -70,7 +72,8 @@ class Triggers:
         last valid state, if any, and also the `QuarantinedObject` if `reads_withheld` is true. `changed`
         receives the model's instance if there is a model. `on_change` is called first, for every
         change. `changed` cannot suppress an update for whose old and new object `bypasses_changed` is true, unless the
-        running reconcile made that update itself.
+        running reconcile made that update itself. If `goes_to_on_quarantined` is true of an object's new state, the change
+        gets a low priority, and an edit counts even if it leaves the object's problems as they were.
         """
         errors = ErrorLog(_log, informer.resource.sensitive)
 
@@ -95,10 +98,11 @@ class Triggers:
                     self._add_unless_own_write(change.new)
                 return
             states = _states(change, withheld=reads_withheld)
+            can_wait = _is_routine(change) or (bool(states) and goes_to_on_quarantined(states[-1]))
             for obj in states:
                 try:
                     for key in _no_string(keys(obj)):
-                        self._changed(key, change, states[-1])
+                        self._changed(key, change, states[-1], BACKGROUND if can_wait else 0)
                 except NotFollowedError:
                     continue  # `keys` has read a namespace that is not watched, so it has no objects to reconcile
                 except Exception as error:  # noqa: BLE001 - the caller's function; the others go on
@@ -109,29 +113,32 @@ class Triggers:
                     else:
                         log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
 
+        def handle_quarantined_edit(entry: QuarantinedObject) -> None:
+            if goes_to_on_quarantined(entry):
+                self._add_unless_own_write(entry, BACKGROUND)
+
         self.listens_to.append(informer)
         handler = runtime_of(informer).add_stored_handler(handle, f"controller {self.name}")
         if reads_withheld:
             handler.on_unreported_delete = lambda entry: handle(Removed(entry, True))
+            handler.on_unreported_edit = handle_quarantined_edit
         self.handlers.append(handler)
 
-    def _add_unless_own_write(self, obj: KubeObject) -> None:
+    def _add_unless_own_write(self, obj: KubeObject | QuarantinedObject, priority: int = 0) -> None:
         """Enqueue an updated object. If it is being reconciled, let that reconcile tell whose update it was."""
         run = self.runs.get(obj.key)
         if run is None:
-            self.add(obj.key, priority=0)
+            self.add(obj.key, priority=priority)
         else:
             run.changes_unless_own.add((obj.uid, obj.resource_version))
 
-    def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
+    def _changed(self, key: str, change: Change[Any], obj: Any, priority: int) -> None:
         """Enqueue a key. If it is being reconciled, record the change instead, since it may be that reconcile's own
         write.
         """
         run = self.runs.get(key)
         if run is None:
-            initial = isinstance(change, Added) and change.initial
-            resync = isinstance(change, Updated) and change.resync
-            self.add(key, priority=BACKGROUND if initial or resync else 0)
+            self.add(key, priority=priority)
         else:
             version = "" if isinstance(change, Removed) else getattr(obj, "resource_version", "")
             run.changes.add((getattr(obj, "uid", ""), version))
@@ -198,6 +205,11 @@ def _no_string(keys: Iterable[str]) -> Iterable[str]:
             "the function that maps an object to keys must return a list of keys, such as [key], not a string"
         )
     return keys
+
+
+def _is_routine(change: Change[Any]) -> bool:
+    """Return whether a change comes from the initial list or a resync."""
+    return (isinstance(change, Added) and change.initial) or (isinstance(change, Updated) and change.resync)
 
 
 def _states(change: Change[Any], *, withheld: bool) -> list[Any]:

@@ -18,10 +18,11 @@ from informer import (
 from informer.controller import Manager
 from informer.resources import CONFIG_MAPS
 from informer.testing import FakeApiServer, FakeDeployment, FakeListerWatcher
-from tests.docs.pages import blocks, program
+from tests.docs.pages import blocks, page, program
 from tests.docs.scenes import Change, Example, Operator
 
 PAGE = "degraded-mode"
+NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 ROUTES = Resource("example.test", "v1", "routes", kind="Route")
 
 
@@ -207,6 +208,39 @@ async def test_a_handler_misses_the_deletion_of_a_route_that_was_never_valid() -
         await asyncio.sleep(30)
         await deployment.stop()
     assert tables == {"handler": published, "singleton": {}, "timer": {}}
+
+
+class TestShowProblems(Operator):
+    """The NodePool `invalid` is invalid throughout, and `a` is ready unless it has a typo."""
+
+    program = f"{PAGE}: show_problems"
+    resources = (NODEPOOLS,)
+    seconds = 30
+    typos = (Change(NODEPOOLS, "x/a", {"spec": {"nodeDrainTimeout": "1d"}}),)
+    edits = (Change(NODEPOOLS, "x/invalid", {"spec": {"replicas": 3}}),)
+
+    def arrange(self) -> None:
+        for name, timeout in {"a": "10m", "invalid": "1"}.items():
+            pool = {"metadata": {"name": name, "namespace": "x"}, "spec": {"nodeDrainTimeout": timeout}}
+            self.server.create(NODEPOOLS, pool)
+
+    def register(self, manager) -> None:
+        pools = manager.factory.informer(NODEPOOLS, checks=[checks.duration("spec.nodeDrainTimeout")])
+        self.names["show_problems"](manager, pools)
+
+    def ready(self, name: str) -> dict:
+        pool = self.objects(NODEPOOLS)[name]
+        (condition,) = pool["status"]["conditions"]
+        assert condition["observedGeneration"] == pool["metadata"]["generation"]
+        return condition
+
+    def check_others(self) -> None:
+        assert self.ready("invalid")["status"] == "False"
+        assert f"`{self.ready('invalid')['message']}`" in page(PAGE)
+
+    def check_done(self) -> None:
+        self.check_others()
+        assert self.ready("a")["status"] == "True"
 
 
 class TestKeepPublished(Operator):

@@ -87,6 +87,20 @@ async def test_startup_logs_the_documented_line(caplog: pytest.LogCaptureFixture
     assert [re.sub(r"(kubectl patch) .*", r"\1 …", line) for line in logged] == [shown]
 
 
+async def test_invalid_website_is_not_ready_until_it_is_fixed(running: FakeApiServer) -> None:
+    """When a Website is invalid, the tutorial's operator should set the page's condition, and replace it after the fix."""
+
+    def ready() -> dict[str, Any]:
+        (condition,) = running.get(WEBSITES, "blog", namespace="default")["status"]["conditions"]
+        return condition
+
+    await asyncio.sleep(1)
+    assert f"blog   {ready()['status']}   {ready()['message']}\n" in blocks("tutorial", "text")[1]
+    running.patch(WEBSITES, "blog", {"spec": {"refresh": "1h"}}, namespace="default")
+    await asyncio.sleep(1)
+    assert (ready()["status"], ready()["message"]) == ("True", "")
+
+
 async def test_deleted_config_map_comes_back(running: FakeApiServer) -> None:
     """When someone deletes a ConfigMap that the tutorial's operator created, the operator should recreate it."""
     running.delete(CONFIG_MAPS, "shop-site", namespace="default")
@@ -124,7 +138,7 @@ async def test_shell_commands_work_as_documented(tmp_path: Path) -> None:
     operator should report the invalid one. Once a later command corrects it, the operator should have created a
     ConfigMap for each.
     """
-    _, cluster, export, _crd, create, start, play, _ = blocks("tutorial", "sh")
+    _, cluster, export, _crd, create, start, show, play, _ = blocks("tutorial", "sh")
     (tmp_path / "docs").symlink_to(DOCS)
     (tmp_path / "tutorial.py").symlink_to(EXAMPLE)
     (tmp_path / "python").symlink_to(sys.executable)
@@ -160,6 +174,9 @@ async def test_shell_commands_work_as_documented(tmp_path: Path) -> None:
         operator = await shell(start)
         await until(operator, "blog cannot be read")
         await run("until kubectl get configmap shop-site; do sleep 0.2; done")
+        await run("until kubectl get website blog -o yaml | grep Invalid; do sleep 0.2; done")
+        await run("until kubectl get website shop -o yaml | grep Published; do sleep 0.2; done")
+        assert [line.rstrip() for line in (await run(show)).splitlines()] == blocks("tutorial", "text")[1].splitlines()
         await run(play)
         await until(operator, BACK)
         await run("until kubectl get configmap shop-site blog-site; do sleep 0.2; done")

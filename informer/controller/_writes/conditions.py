@@ -51,8 +51,8 @@ def _status_text(condition: Condition) -> str:
 def merge_conditions(
     before: Sequence[Mapping[str, Any]], conditions: Sequence[Condition], generation: int
 ) -> list[dict[str, Any]]:
-    """Return the whole new list of conditions. Existing types keep their position, and new types are appended."""
-    merged = {str(one.get("type")): dict(one) for one in before}
+    """Return the whole new list of conditions. Existing entries keep their position, and new types are appended."""
+    merged = {str(one.get("type") or "") or index: dict(one) for index, one in enumerate(before)}  # some lack a type
     for condition in {one.type: one for one in conditions}.values():  # the last one of each type counts
         old = merged.get(condition.type, {})
         status = _status_text(condition)

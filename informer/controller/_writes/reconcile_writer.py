@@ -80,6 +80,7 @@ class ReconcileWriter:
     subjects: Subjects = field(default=Factory(lambda self: Subjects(self.reads), takes_self=True), init=False)
     calls: Calls = field(init=False)
     writes: list[Write] = Factory(list)
+    _was_called: bool = False
     _written_versions: dict[tuple[Resource, str], str] = Factory(dict)
 
     def __attrs_post_init__(self) -> None:
@@ -110,13 +111,26 @@ class ReconcileWriter:
         """Whether the reconciled object is being deleted, which means that the caller is a finalizer."""
         return self.reconciled is not None and self.reconciled.object.metadata.deletion_timestamp is not None
 
+    @property
+    def has_skipped_quarantined(self) -> bool:
+        """Whether the reconciled object is quarantined, and none of the caller's functions was called for it."""
+        return isinstance(self.object, QuarantinedObject) and not (self._was_called or self.finalizing)
+
+    @property
+    def own_version(self) -> str:
+        """The resourceVersion of this reconcile's last write to the reconciled object. Empty if there was none."""
+        return self.written_version(self.reconciled.resource, self.key) if self.reconciled else ""
+
     def on_call(self, obj: KubeObject | QuarantinedObject) -> None:
         """Note the state of the reconciled object with which the caller's function is called."""
         assert self.reconciled
+        self._was_called = True
         resource = self.reconciled.resource
         self.reads.add(resource, obj.key, obj, is_live=obj is not self.reconciled.object)
+        if isinstance(obj, QuarantinedObject):
+            self.observed.use_kept_content(resource, obj)
         # If the cache lacks an earlier reconcile's write, a field that looks unchanged may be meant to undo that write.
-        if isinstance(obj, KubeObject) and not self.observed.lacks_own_write(resource, obj):
+        elif not self.observed.lacks_own_write(resource, obj):
             self.baselines.given = self.baselines.add(resource, obj, self.instance)
 
     def is_reconciled(self, resource: Resource, key: str) -> bool:

@@ -36,7 +36,7 @@ from informer.controller._writes.record.hot_loops import FieldChanges, LoopEvide
 from informer.controller._writes.send.request import Request
 
 type Base = KubeObject | QuarantinedObject
-"""The state that a write is planned against. Only the object being finalized can be a quarantined one."""
+"""The state that a write is planned against. Only the reconciled object can be a quarantined one."""
 
 
 def is_another_object(pinned_uid: str, uid: str) -> bool:

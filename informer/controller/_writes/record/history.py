@@ -48,9 +48,13 @@ def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _stage(obj: KubeObject | QuarantinedObject | None) -> tuple[str, bool]:
-    """Return an object's uid and whether it is being deleted. A singleton has no object, and so only one stage."""
-    return ("", False) if obj is None else (obj.uid, obj.metadata.deletion_timestamp is not None)
+def _stage(obj: KubeObject | QuarantinedObject | None) -> tuple[str, str]:
+    """Return an object's uid and the function that it goes to. A singleton has no object, and so only one stage."""
+    if obj is None:
+        return "", "reconcile"
+    if obj.metadata.deletion_timestamp is not None:
+        return obj.uid, "finalize"
+    return obj.uid, "on_quarantined" if isinstance(obj, QuarantinedObject) else "reconcile"
 
 
 class WriteRecord(msgspec.Struct, gc=False, frozen=True):
@@ -147,8 +151,10 @@ class History:
     _earlier: dict[WriteId, WriteRecord] = Factory(dict)  # from the last reconcile that sent a write
     _current: dict[WriteId, WriteRecord] = Factory(dict)  # written or looked up by the running reconcile
     _unconfirmed_creates: list[tuple[Resource, str, int]] = Factory(list)  # resource, generated key, digest
-    _retried_stage: tuple[str, bool] | None = None  # the object's `_stage`, if the last reconcile will be retried
+    _retried_stage: tuple[str, str] | None = None  # the object's `_stage`, if the last reconcile will be retried
     _has_written: bool = False
+    _own_version: str = ""  # of the last write to the reconciled object while it was valid
+    _has_broken_object: bool = False  # that write has made the object invalid, and it still is
     _has_new_request: bool = False  # the running reconcile has removed or reset a marker that was set as a request
     _repeats: int = 0  # reconciles in the current fight
     _backoff_until: float = -math.inf
@@ -277,6 +283,22 @@ class History:
             until = _now() + min(seconds, RETRY_AFTER_CAP)
             self._retry_after_until = max(self._retry_after_until, until)
 
+    def note_validity(self, obj: KubeObject | QuarantinedObject | None, own_version: str) -> None:
+        """Before `end_reconcile`, note whether the object is quarantined because of the reconcile function's own write.
+
+        If `on_quarantined` then repairs the object, the two functions alternate without end. The reconcile function's
+        records therefore outlast the quarantine, so that repeating the write counts as a fight.
+
+        Args:
+            obj: The state that the run was given.
+            own_version: The resourceVersion of the run's last write to that object, or an empty string.
+        """
+        if not isinstance(obj, QuarantinedObject) or obj.terminating:
+            self._own_version = own_version
+            self._has_broken_object = False
+        elif obj.resource_version == self._own_version:
+            self._has_broken_object = True
+
     def end_reconcile(
         self, obj: KubeObject | QuarantinedObject | None, outcome: object, backoff: Backoff | None
     ) -> str:
@@ -289,7 +311,7 @@ class History:
         self.races = self.races + 1 if is_race(outcome) else 0
         is_retried = isinstance(outcome, Exception) and not isinstance(outcome, TerminalError)
         self._retried_stage = _stage(obj) if is_retried else None
-        if self._has_written:
+        if self._has_written and not self._has_broken_object:
             self._earlier = self._current
         self.parts = {write_id: part for write_id, part in self.parts.items() if write_id in self._earlier}
         self._current = {}
@@ -316,7 +338,7 @@ class History:
             self._backoff_revision = spec_revision(obj)
 
     def are_failures_obsolete(self, obj: KubeObject | QuarantinedObject | None) -> bool:
-        """Return whether the last reconcile failed, and the object was recreated or its deletion began since then."""
+        """Return whether the last reconcile failed, and the object was recreated or goes to another function now."""
         return self._retried_stage not in {None, _stage(obj)}
 
     def wait_seconds(self, obj: KubeObject | QuarantinedObject | None) -> float:

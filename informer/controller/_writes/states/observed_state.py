@@ -11,7 +11,7 @@ from typing import Any
 
 from informer._client.announcements import Announcement, announce
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
+from informer._core.quarantined import QuarantinedObject, kept_object
 from informer._core.resource import Resource
 from informer._core.versions import is_decimal, is_older
 from informer._informers.shared_informer import SharedInformer, runtime_of
@@ -120,6 +120,11 @@ class ObservedState:
         return any(_is_behind(informer, namespace, write.version) for informer in self._writer.informers_of(resource))
 
     # ------------------------------------------------------------------ updates
+
+    def use_kept_content(self, resource: Resource, entry: QuarantinedObject) -> None:
+        """Plan the writes to a quarantined reconciled object against its content, so that a no-op needs no request."""
+        if self.last_seen(resource, entry.key) is entry:  # otherwise a response has brought a newer state
+            self._seen[resource, entry.key] = kept_object(entry) or entry
 
     def begin_call(self, resource: Resource, key: str) -> None:
         """Note that a new write call begins, so that a read by an earlier call no longer counts as current."""

@@ -120,13 +120,22 @@ class StatusPatch(ReadingStatusPatch):
             status = {name: merge_patch.replacing(stored.get(name), value) for name, value in status.items()}
         if self._conditions:
             assert self._generation is not None
-            present = stored.get("conditions") or []
-            status["conditions"] = merge_conditions(present, self._conditions, self._generation)
+            status["conditions"] = merge_conditions(self._conditions_in(stored), self._conditions, self._generation)
         attempt.body = {**attempt.intended, "status": status}
         if self._replace or self._conditions:
             # Such a patch would be wrong for any other stored status, so it keeps its precondition however many
             # conflicts there were.
             attempt.has_precondition = True
+
+    def _conditions_in(self, status: Mapping[str, Any]) -> list[dict[str, Any]]:
+        """Return the conditions of a stored status. Raise ValueError if setting one would discard something else."""
+        conditions = status.get("conditions") or []
+        if not isinstance(conditions, list) or not all(isinstance(one, dict) for one in conditions):
+            raise ValueError(
+                f"status.conditions of {self.resource} {self.key} must be a list of objects, so no condition was set;"
+                ' correct that field, or first remove it with the status patch {"conditions": None}'
+            )
+        return conditions
 
     def _replaced_fields(self, attempt: Attempt) -> Replaced:
         """Leave out conditions that are merged into the stored ones."""
