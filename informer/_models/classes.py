@@ -427,7 +427,7 @@ def _describe_generated_pydantic(cls: Any, attributes: Sequence[Attribute]) -> D
     """Create instances without validation, and with every field set, as the client's own deserializer sets them.
 
     `model_construct` does that, but it searches the aliases of every field on every call, in Python. That is as slow as
-    the client's validation. Restoring the instance as `pickle` does takes about half the time.
+    the client's validation. Filling in the instance's state directly takes less than half the time.
     """
     field_names = _pydantic_field_names(cls)
     if field_names is None:
@@ -437,19 +437,22 @@ def _describe_generated_pydantic(cls: Any, attributes: Sequence[Attribute]) -> D
 
 
 def _restorer(cls: Any) -> Callable[..., Any]:
-    """Return a function that creates an instance of a pydantic class from its fields. Omitted fields become None."""
+    """Return a function that creates an instance of a pydantic class from its fields. Omitted fields become None.
+
+    All instances share one `model_fields_set`, because these sets would take a third of a pod's memory. An assignment
+    cannot change the set, which already has every field, and pydantic gives each copy a set of its own.
+    """
     blank = dict.fromkeys(cls.model_fields)
     all_fields = set(blank)
+    set_slot = object.__setattr__
 
     def restore(**fields: Any) -> Any:
-        instance = cls.__new__(cls)
-        state = {
-            "__dict__": blank | fields,
-            "__pydantic_fields_set__": all_fields.copy(),
-            "__pydantic_extra__": None,
-            "__pydantic_private__": None,
-        }
-        instance.__setstate__(state)
+        instance = object.__new__(cls)
+        # The instance's own dict shares its keys with those of the other instances (PEP 412). A new dict would not.
+        instance.__dict__.update(blank, **fields)
+        set_slot(instance, "__pydantic_fields_set__", all_fields)
+        set_slot(instance, "__pydantic_extra__", None)
+        set_slot(instance, "__pydantic_private__", None)
         return instance
 
     return restore
@@ -463,7 +466,8 @@ def _pydantic_field_names(cls: Any) -> dict[str, str] | None:
     sample = cls.model_construct(**{name: name for name in cls.openapi_types})
     if sample.model_fields_set != cls.model_fields.keys() or len(cls.model_fields) != len(cls.openapi_types):
         return None  # it has other fields than its attributes
-    if _restorer(cls)(**vars(sample)).__getstate__() != sample.__getstate__():
+    # `object.__getstate__` returns the dict and every slot that has a value.
+    if object.__getstate__(_restorer(cls)(**vars(sample))) != object.__getstate__(sample):
         return None  # it has further state, or a later pydantic stores instances differently
     return {name: field for field, name in vars(sample).items()}
 

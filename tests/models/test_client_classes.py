@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 import importlib
 import inspect
 import json
+import pickle
 import random
 import re
+import tracemalloc
 from functools import cache
 from types import SimpleNamespace
 from typing import Any
@@ -110,17 +113,85 @@ def official():
 
 
 @pytest.mark.long
-def test_instances_share_nothing(official):
+def test_instances_share_nothing_but_the_set_of_fields(official):
     """When several JSON objects are decoded into the official Kubernetes client's V1Probe class, modifying one of the
     probes should not affect the others.
     """
     reader = Reader(official.V1Probe, THINGS)
     first, second = (reader.read(thing({"exec": {"command": ["true"]}})) for _ in range(2))
     first.period_seconds = 5
-    first.model_fields_set.clear()
-    for other in (second, reader.read(thing({}))):
-        assert other.period_seconds is None
-        assert other.model_fields_set == official.V1Probe.model_fields.keys()
+    first.var_exec.command.append("changed")
+    del first.timeout_seconds
+    assert first.period_seconds == 5
+    for other in (second, reader.read(thing({"exec": {"command": ["true"]}}))):
+        assert state(other) == state(deserialize("kubernetes", "V1Probe", {"exec": {"command": ["true"]}}))
+        assert other.model_fields_set is first.model_fields_set
+
+
+POD = {"metadata": {"name": "web", "labels": {"app": "web"}}, "spec": {"containers": [{"name": "main"}]}}
+SHALLOW_COPIES = {
+    "copy": copy.copy,
+    "model_copy": lambda pod: pod.model_copy(),
+    "model_copy with an update": lambda pod: pod.model_copy(update={"kind": None}),
+}
+DEEP_COPIES = {
+    "deepcopy": copy.deepcopy,
+    "deep model_copy": lambda pod: pod.model_copy(deep=True),
+    "pickle": lambda pod: pickle.loads(pickle.dumps(pod)),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("how", SHALLOW_COPIES | DEEP_COPIES)
+def test_copy_is_equal_and_independent(official, how):
+    """When a decoded V1Pod is copied or pickled, the copy should equal it, and changing the copy or its set of fields
+    should affect no other pod.
+    """
+    reader, expected = Reader(official.V1Pod, THINGS), state(deserialize("kubernetes", "V1Pod", POD))
+    original, other = reader.read(thing(POD)), reader.read(thing(POD))
+    copied = (SHALLOW_COPIES | DEEP_COPIES)[how](original)
+    assert state(copied) == expected
+
+    copied.kind = "Pod"
+    copied.model_fields_set.clear()
+    if how in DEEP_COPIES:
+        copied.metadata.labels["app"] = "changed"
+        copied.spec.containers[0].image = "nginx"
+        copied.spec.model_fields_set.clear()
+
+    assert copied.kind == "Pod"
+    assert [state(pod) for pod in (original, other, reader.read(thing(POD)))] == [expected] * 3
+
+
+@pytest.mark.long
+def test_unknown_or_invalid_field_reaches_no_other_instance(official):
+    """When a decoded V1Pod is given an invalid value or an unknown field, pydantic should reject the assignment as
+    usual, and `model_copy` should add the field only to the copy.
+    """
+    reader = Reader(official.V1Pod, THINGS)
+    pod, other = reader.read(thing(POD)), reader.read(thing(POD))
+    for name in ("kind", "unknown"):
+        with pytest.raises(ValueError, match=name):
+            setattr(pod, name, 5)
+    assert "unknown" in pod.model_copy(update={"unknown": 5}).model_fields_set
+    assert state(pod) == state(other) == state(deserialize("kubernetes", "V1Pod", POD))
+
+
+@pytest.mark.long
+def test_instances_take_half_the_memory_of_the_clients_own(official):
+    """When many V1Pods are decoded, they should take less than half the memory of those from the client's deserializer."""
+
+    def bytes_kept(read):
+        read()  # creates the decoders
+        tracemalloc.start()
+        try:
+            _kept = [read() for _ in range(500)]
+            return tracemalloc.get_traced_memory()[0]
+        finally:
+            tracemalloc.stop()
+
+    reader, obj = Reader(official.V1Pod, THINGS), thing(POD)
+    assert bytes_kept(lambda: reader.read(obj)) < bytes_kept(lambda: official.V1Pod.from_dict(POD)) / 2
 
 
 @pytest.mark.long
