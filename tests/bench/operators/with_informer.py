@@ -1,4 +1,7 @@
-"""The operator of the benchmark. Its arguments are the numbers of Websites, the scene, and optionally `lazy_api`."""
+"""The operator of the benchmark.
+
+Its arguments are the numbers of Websites, the scene, and optionally `lazy_api` or `32_workers`.
+"""
 
 import asyncio
 import os
@@ -35,12 +38,13 @@ async def clean_up(_website, _context):
 
 
 async def main():
-    options = dict.fromkeys(sys.argv[3:], True)
+    options = {"lazy_api": True} if "lazy_api" in sys.argv[3:] else {}
+    workers = {"workers": 32} if "32_workers" in sys.argv[3:] else {}
     async with Manager("websites", leader_election=False, port=None, **options) as manager:
         websites, *owned = (
             manager.factory.informer(one, namespace=NAMESPACE) for one in (WEBSITES, *RESOURCES.values())
         )
-        manager.controller(websites, reconcile).owns(*owned).finalizer("example.test/domain", clean_up)
+        manager.controller(websites, reconcile, **workers).owns(*owned).finalizer("example.test/domain", clean_up)
         await manager.run()
 
 
