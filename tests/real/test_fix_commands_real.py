@@ -181,6 +181,16 @@ def pasted(entry: QuarantinedObject, good: Any) -> Iterator[str]:
         yield "".join(f"{name}={shlex.quote(value)}; " for name, value in named.items()) + command
 
 
+def expected_gap(faults: dict[Path, Any]) -> str:
+    """A patch that replaces a non-empty object tests the resourceVersion, which a patch of the spec would have changed."""
+    in_spec = any(path[0] == "spec" for path in faults)
+    objects = [value for path, value in faults.items() if path[0] == "status" and isinstance(value, dict)]
+    # The status is written with a merge patch, which stores no null.
+    if in_spec and any(member is not None for one in objects for member in one.values()):
+        return "no fix command for the status yet: fix the other fields, and then scan again"
+    return ""
+
+
 async def fix_all(core: Cluster, cases: list[tuple[Any, dict[Path, Any]]], judge: dict[str, Any]) -> None:
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
@@ -193,8 +203,9 @@ async def fix_all(core: Cluster, cases: list[tuple[Any, dict[Path, Any]]], judge
         if not (found := (await scan(source, **judge)).bad):
             break
         for entry in found:
-            assert {problem.path for problem in entry.problems} <= cases[int(entry.name)][1].keys(), entry.summary
-            assert fix_commands.gap(entry) in {"", fix_commands._STATUS_WAITS}, entry.summary
+            faults, reported = cases[int(entry.name)][1], {problem.path for problem in entry.problems}
+            assert reported <= faults.keys(), entry.summary
+            assert fix_commands.gap(entry) == expected_gap({path: faults[path] for path in reported}), entry.summary
         commands = [command for entry in found for command in pasted(entry, cases[int(entry.name)][0])]
         await core.shell("\n".join(f"( {command} ) || exit" for command in commands))
     for number, (good, faults) in enumerate(cases):

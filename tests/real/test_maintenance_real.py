@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import bisect
 import itertools
 import logging
 from datetime import UTC, datetime
@@ -12,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions
-from informer.controller import Manager
+from informer.controller import Context, Manager, Requeue
 from tests.examples.test_examples import drained_condition, example, running
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import NODES, Pool
@@ -23,7 +24,9 @@ MAY_SET_CONDITIONS = {"apiGroups": [""], "resources": ["nodes/status"], "verbs":
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 
-async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(core: Cluster) -> None:
+async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
+    core: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When a PDB blocks a node's drain, the operator in docs/examples/maintenance.py should retry the eviction at most
     every 30 seconds and name the cause in a condition, while it keeps reconciling at its usual rate.
     """
@@ -39,7 +42,7 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(core: 
         await pool.budget(name, 0)
     may_report = {"apiGroups": [""], "resources": ["events"], "verbs": ["create", "patch"]}
     api = await account(core, may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, may_report)
-    registry = CollectorRegistry()
+    passes: list[datetime] = []  # when each pass began
     sent: list[tuple[datetime, str, Any]] = []  # when each write began, its path and its body
     call_api = api.call_api
 
@@ -51,10 +54,12 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(core: 
     def asked(app: str) -> list[datetime]:
         return [at for at, path, _ in sent if f"/pods/{app}-" in path]
 
-    def passes() -> float:
-        return (
-            registry.get_sample_value("informer_reconcile_total", {"controller": "one_pass", "result": "requeue"}) or 0
-        )
+    def timed(one_pass: Any) -> Any:
+        async def timed_pass(context: Context) -> Requeue:
+            passes.append(datetime.now(UTC))
+            return await one_pass(context)
+
+        return timed_pass
 
     async def annotations(name: str) -> dict[str, str]:
         found: dict[str, str] = (await core.get(NODES, nodes[name]))["metadata"]["annotations"]
@@ -64,8 +69,10 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(core: 
         return bool(asked("blocked"))
 
     api.call_api = record
-    options = InformerOptions(registry=registry)
+    options = InformerOptions(registry=CollectorRegistry())
     manager = Manager("maintenance", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+    singleton = manager.singleton
+    monkeypatch.setattr(manager, "singleton", lambda one_pass: singleton(timed(one_pass)))
     task = asyncio.ensure_future(program.run(manager, resource))
     try:
         await wait_until(has_begun)
@@ -81,12 +88,17 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(core: 
     timed_out = [at for at, path, _ in sent if path.endswith(f"{nodes['hurried']}/status")][-1]
     gaps = [(later - earlier).total_seconds() for earlier, later in itertools.pairwise(asked("blocked"))]
     drained = [at for at, path, _ in sent if path.endswith(f"{nodes['free']}/status")][-1]
-    figures = (passes(), seconds, gaps, (timed_out - since).total_seconds(), (drained - sent[0][0]).total_seconds())
+    figures = (len(passes), seconds, gaps, (timed_out - since).total_seconds(), (drained - sent[0][0]).total_seconds())
     logging.getLogger(__name__).info("passes, seconds, gaps, timed out after, drained after: %s", figures)
 
     assert states == {"free": "Drained", "blocked": "DrainBlocked", "hurried": "TimedOut", "unreadable": None}
     # A busy machine only makes things later: the bounds on that side are wide, and those on the other exact.
-    assert 30 <= passes() <= seconds / 1.8 + 15, figures  # the drains ask for some additional passes
+    assert len(passes) >= 30, figures
+    # Once only the blocked node is left, the only early passes are one that retries its eviction, and the next one.
+    settled = bisect.bisect(passes, max(timed_out, drained))
+    early = {n for n in range(settled + 1, len(passes)) if (passes[n] - passes[n - 1]).total_seconds() < 1.99}
+    retries = {bisect.bisect(passes, at) - 1 for at in asked("blocked")}
+    assert early - retries - {n + 1 for n in retries} == set(), passes
     assert len(gaps) in {2, 3}, figures
     assert min(gaps) >= 29.5, figures
     assert 10 <= (timed_out - since).total_seconds() < 25, figures
