@@ -33,8 +33,7 @@ maximum_signature_line_length = 80
 autodoc_member_order = "bysource"
 autodoc_typehints = "signature"
 autodoc_class_signature = "mixed"
-# Written out, these would be unions of private protocols.
-autodoc_type_aliases = {name: name for name in ("Body", "Client", "PodLike")}
+autodoc_type_aliases = {"Body": "Body"}  # written out, this would be a union of private protocols
 toc_object_entries_show_parents = "hide"
 
 nitpicky = True
