@@ -19,7 +19,8 @@ with atheris.instrument_imports(include=["informer"]):
     from informer._listerwatcher.protocol import ListOptions, WatchOptions
 
 from informer.testing._virtual import VirtualTimeLoop
-from tests.hostile.bytes import WIDGETS, Client
+from tests.hostile.bytes import Client
+from tests.support import WIDGETS
 
 LOOP = VirtualTimeLoop()
 
