@@ -37,7 +37,7 @@ from collections.abc import AsyncIterable, Awaitable, Callable, Collection, Hash
 from datetime import timedelta
 from numbers import Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, Literal, Self, cast
+from typing import TYPE_CHECKING, Final, Literal, Self
 
 from attrs import define, evolve, field, frozen
 from msgspec import Struct
@@ -662,7 +662,7 @@ class EvictionThrottle:
         left = entry.due - now
         if entry.state in ("cleared", "void") or left <= _TICK:
             return None
-        reason = cast("Reason", entry.state)  # "cleared" and "void" were excluded above.
+        reason = entry.state
         if reason == "in flight":
             left = min(left, self._policy.interval)
             if not self._in_flight(entry, now):

@@ -226,7 +226,7 @@ async def drain(
         retry_interval = KUBECTL_RETRY_SECONDS
     if metrics is None and isinstance(throttle, EvictionThrottle):
         metrics = default_metrics(throttle)
-    drainer_arguments = pod_arguments | {
+    drainer_arguments: dict[str, Any] = pod_arguments | {
         "wait_for_volumes": wait_for_volumes,
         "volume_timeout": volume_timeout,
         "request_timeout": limit_seconds(request_timeout, "request_timeout"),

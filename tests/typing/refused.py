@@ -134,7 +134,7 @@ def wishes(deadline: Deadline, result: EvictResult) -> None:
     Requeue.after(None)  # type: ignore[arg-type]  # "never" is DONE
     Requeue.after(1) < Requeue.after(2)  # type: ignore[operator]  # noqa: B015  # which is less, DONE or NOW? use soonest
     deadline.clamp(30)  # type: ignore[arg-type]
-    Deadline.since("2026-01-01", 600)  # type: ignore[arg-type]
+    Deadline.since(1767225600, 600)  # type: ignore[arg-type]
     Deadline.since(None, 600, zero="never")  # type: ignore[arg-type]
     with PassResults().collect("node-1") as report:
         report(30)  # type: ignore[arg-type]

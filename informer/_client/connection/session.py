@@ -153,9 +153,8 @@ class Session:
             headers += login.proxy_headers.items()
         if not redirects.is_ours():
             return await self._session.request(method, url, headers=headers, **route | options)
-        response = await self._session.request(
-            method, url, headers=headers, **route | options | {"allow_redirects": False}
-        )
+        arguments: dict[str, Any] = {**route, **options, "allow_redirects": False}
+        response = await self._session.request(method, url, headers=headers, **arguments)
         redirects.refuse(response)
         return response
 

@@ -173,7 +173,6 @@ class ApiClientTransport(Transport):
             "body": request.body,
             "auth_settings": list(AUTH),
         }
-        response: aiohttp.ClientResponse
         if self._is_official:
             ready = await client.param_serialize(request.method, request.path, **options)
             response = (await client.call_api(*ready, _request_timeout=timeout)).response
@@ -181,7 +180,7 @@ class ApiClientTransport(Transport):
             response = await client.call_api(
                 request.path, request.method, **options, _preload_content=False, _request_timeout=timeout
             )
-        return response
+        return cast("aiohttp.ClientResponse", response)
 
     def _add_redirect_hook(self) -> None:
         """Make the client's session refuse the redirects of the library's requests, unless it is our own session."""
