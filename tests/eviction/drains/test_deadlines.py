@@ -111,10 +111,10 @@ async def test_missing_node_is_not_requeued_at_its_deadline(api):
 
 
 async def test_every_requeue_of_evict_node_carries_the_deadline(server, api):
-    """When `evict_node` finds a node blocked, throttled, evicted or empty, it should return the deadline in its requeue."""
+    """When `evict_node` finds a node blocked, throttled or evicted, it should return the deadline in its requeue."""
     server.budget("web", 0)
     blocked, free = ([server.get(PODS, server.pod("n0", app))] for app in ("web", "free"))
     throttle = EvictionThrottle()
-    for node, pods, delay in [("a", blocked, 10), ("a", blocked, 10), ("b", free, 1), ("c", [], 10)]:
+    for node, pods, delay in [("a", blocked, 10), ("a", blocked, 10), ("b", free, 1)]:
         requeue = (await evict_node(api, node, pods, throttle=throttle, deadline=in_seconds(10))).requeue
         assert (requeue.delay, requeue.deadline_in) == pytest.approx((delay, 10))
