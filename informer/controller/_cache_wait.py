@@ -68,7 +68,7 @@ def _is_pending(informer: SharedInformer[Any], scope: Scope[Any], write: Write) 
         return False
     # A cached key counts even if the response does not match the selector. The response may be a Scale, which has no
     # labels, or the write may have moved the object out of the selector.
-    return scope.cache.state.get(write.key) is not None or _selects(informer, scope.info.origin, write)
+    return write.key in scope.cache.state.items or _selects(informer, scope.info.origin, write)
 
 
 def _selects(informer: SharedInformer[Any], origin: Origin, write: Write) -> bool:

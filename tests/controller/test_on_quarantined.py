@@ -312,6 +312,18 @@ async def test_alternating_with_the_reconcile_counts_as_a_fight(server, check, c
     assert "keeps repeating a write" in caplog.text
 
 
+async def test_function_can_repair_the_spec(server):
+    """When the function corrects the invalid field with `edit`, it should be followed by a reconcile."""
+
+    async def add_unit(entry, context):
+        await context.edit(WEBSITES, entry.name, lambda site: site | {"spec": {"ttl": site["spec"]["ttl"] + "h"}})
+
+    server.create(WEBSITES, website(ttl="1"))
+    async with Operator(server, report=add_unit).running() as operator:
+        assert (ready(server)["status"], operator.count("report")) == ("True", 1)
+    assert server.get(WEBSITES, "a", namespace="shop")["spec"]["ttl"] == "1h"
+
+
 async def test_owner_who_keeps_making_mistakes_is_no_fight(server, caplog):
     """When an annotation is broken and repaired again and again, it should show each state at once, and not warn."""
     server.create(WEBSITES, website())
