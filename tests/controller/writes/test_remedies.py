@@ -36,6 +36,7 @@ async def scene(server):
         (None, NEW, {}, "kubectl annotate", (BOTH, ["a"])),
         (None, {"old": "2"}, SHARED, "adopt", ({"old": "2"}, [])),
         (None, {"old": "2"}, SHARED, "kubectl annotate", ({"old": "2"}, [])),
+        ({}, NEW, {}, "shared", (BOTH, ["b"])),
         ({}, NEW, UNOWNED, "shared", (BOTH, ["b"])),
         ({}, NEW, UNOWNED, "adopt", (NEW, [])),
         ({}, {"old": "2"}, SHARED, "adopt", ({"old": "2"}, ["b"])),
@@ -58,6 +59,37 @@ async def test_remedy_for_an_apply(scene, maker, data, options, remedy, result):
         await parents.apply("a", CONFIG_MAPS, with_data(**data), **options, **{} if is_command else {remedy: True})
     stored = await scene.get(CONFIG_MAPS)
     assert (stored["data"], owners(stored)) == result
+
+
+@pytest.mark.parametrize("is_child", [False, True], ids=["a user's", "another parent's"])
+@pytest.mark.parametrize("claim", ["adopt=False", "ownerReferences"])
+async def test_remedy_for_a_shared_apply_that_claims_the_object(scene, claim, is_child):
+    """When a shared apply is refused for claiming an object, it should advise omitting the claim, not `shared=True`."""
+    body, options = with_data(**NEW), {"adopt": False}
+    if claim == "ownerReferences":
+        owner = reference(await scene.get(scene.parents, "a"))
+        body, options = body | {"metadata": body["metadata"] | {"ownerReferences": [owner]}}, {}
+    await scene.create(CONFIG_MAPS, data=OLD)
+    async with controllers(scene, CONFIG_MAPS) as (parents, _):
+        if is_child:
+            controller = reference(await scene.get(scene.parents, "b"), controller=True)
+            patch = {"metadata": {"ownerReferences": [controller]}}
+            await parents.run("b", lambda context: context.patch_object(CONFIG_MAPS, "c", patch))
+        with pytest.raises(ValueError, match=f"omit .*{claim}.* to only add fields") as refusal:
+            await parents.apply("a", CONFIG_MAPS, body, shared=True, **options)
+        await parents.apply("a", CONFIG_MAPS, with_data(**NEW), shared=True)
+    assert "shared=True" not in str(refusal.value)
+    assert (await scene.get(CONFIG_MAPS))["data"] == BOTH
+
+
+async def test_remedy_for_reusing_another_parents_child(scene):
+    """When `get_or_create` finds another parent's child, the advised `owned=False` should return it unchanged."""
+    async with controllers(scene, CONFIG_MAPS) as (parents, _):
+        await parents.apply("b", CONFIG_MAPS, with_data(**OLD))
+        with pytest.raises(ValueError, match="another controller.*pass owned=False"):
+            await parents.run("a", lambda context: context.get_or_create(CONFIG_MAPS, with_data(**NEW)))
+        found = await parents.run("a", lambda context: context.get_or_create(CONFIG_MAPS, with_data(**NEW), **UNOWNED))
+    assert (found["data"], owners(found)) == (OLD, ["b"])
 
 
 @pytest.mark.parametrize(("remedy", "names"), [("context.edit()", ["theirs", "ours"]), ("adopt=True", ["ours"])])

@@ -50,6 +50,7 @@ async def require_appliable(
     wanted: Sequence[Reference],
     *,
     adopt: bool,
+    shared: bool,
     is_permitted: bool,
     takes_fields: bool,
 ) -> None:
@@ -61,6 +62,7 @@ async def require_appliable(
         obj: The existing object.
         wanted: The owner references that the apply would set.
         adopt: The caller has passed `adopt=True`.
+        shared: The caller has passed `shared=True`.
         is_permitted: The apply may write the object even if nothing in it shows that it is the operator's own.
         takes_fields: The apply has a `take_fields_of` that would take fields from other field managers.
 
@@ -71,6 +73,7 @@ async def require_appliable(
     if is_reconciled_or_its_child(reconcile, obj):
         return
     may_write = adopt or is_permitted or is_own(reconcile, resource, obj)
+    sharing = f"{'omit adopt=False and ownerReferences' if shared else 'pass shared=True'} to only add fields"
     controller = controller_of(references_of(obj))
     if controller:
         names_controller = controller["uid"] in {one["uid"] for one in wanted}
@@ -78,7 +81,7 @@ async def require_appliable(
         if may_write and (names_controller or leaves_controller_alone):
             return
         if not (_is_never_collected(reconcile, obj) and await _is_predecessor(reconcile, controller)):
-            await _reject_controlled(reconcile, resource, obj, controller)
+            await _reject_controlled(reconcile, resource, obj, controller, sharing)
         if not adopt:
             raise Refusal(resource, obj.key, "belongs to another controller").error(
                 f"{resource} {obj.key} belongs to another {controller['kind']} named {controller['name']}."
@@ -87,7 +90,7 @@ async def require_appliable(
     elif not may_write:
         raise Refusal(resource, obj.key, "belongs to someone else").error(
             f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
-            " Choose another name, pass shared=True to only add fields, or pass adopt=True to take over all such objects."
+            f" Choose another name, {sharing}, or pass adopt=True to {'write' if shared else 'take over'} all such objects."
             f" To make it the operator's own, as after a restore, run: {hand_over_command(reconcile, resource, obj)}"
         )
 
@@ -168,7 +171,8 @@ async def require_reusable(
     if wanted_controller is None or wanted_controller["uid"] == controller["uid"]:
         return
     if await _is_of_reconciled_kind(reconcile, controller) or is_own(reconcile, resource, obj):
-        await _reject_controlled(reconcile, resource, obj, controller)
+        remedy = "pass owned=False and no ownerReferences to use an object that is deleted with that controller"
+        await _reject_controlled(reconcile, resource, obj, controller, remedy)
 
 
 async def is_foreign(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
@@ -212,11 +216,12 @@ async def _is_of_reconciled_kind(reconcile: ReconcileWriter, owner: Reference) -
 
 
 async def _reject_controlled(
-    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, controller: Reference
+    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, controller: Reference, remedy: str
 ) -> NoReturn:
     await require_no_earlier_owner(reconcile, resource, obj)
     raise Refusal(resource, obj.key, "belongs to another controller").error(
-        f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}"
+        f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}."
+        f" Choose another name, or {remedy}"
     )
 
 

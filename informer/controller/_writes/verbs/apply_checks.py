@@ -30,7 +30,14 @@ async def require_appliable(
     if spec.checks_ownership:
         permitted = is_permitted(spec, base, last, provenance.contributors(reconcile, base))
         await adoption.require_appliable(
-            reconcile, resource, base, wanted, adopt=spec.adopt, is_permitted=permitted, takes_fields=takes_fields
+            reconcile,
+            resource,
+            base,
+            wanted,
+            adopt=spec.adopt,
+            shared=spec.shared,
+            is_permitted=permitted,
+            takes_fields=takes_fields,
         )
     if spec.shared or spec.adopt:
         return  # no other reconcile uses a shared apply's field manager
