@@ -11,7 +11,7 @@ from eviction import Requeue
 from informer import ApiError, Resource
 from informer.testing import match
 from tests.controller.operating import CACHES, CONFIG_MAPS, EVENTS, WEBSITES, config_map, owning, reference, website
-from tests.controller.writes.stepping import CONFLICT, before_writes, stepping
+from tests.controller.writes.stepping import CONFLICT, before_writes, stepping, touch
 
 CLAIMS = Resource("", "v1", "persistentvolumeclaims", kind="PersistentVolumeClaim")
 HAND_OVER = "kube-informer/handed-over-to"
@@ -275,6 +275,19 @@ async def test_child_or_marked_object_needs_no_read_and_no_version(server, optio
         before_writes(server, lambda: add_data(server, "user"), name="c")
         assert await step.sends(deleting()) == "delete"
     assert server.objects(CONFIG_MAPS) == []
+
+
+@pytest.mark.parametrize("verb", ["create", "get_or_create"])
+async def test_created_object_needs_no_read_after_its_reconcile_has_labelled_it(server, verb):
+    """When the operator has created an object of a reconciled kind and applied a label, it should send only the DELETE."""
+    label = entry("websites", "Apply", {"f:metadata": {"f:labels": {"f:a": {}}}})
+    async with stepping(server) as step:
+        await step(lambda context: getattr(context, verb)(WEBSITES, website("b"), owned=False))
+        labelled = server.patch(WEBSITES, "b", {"metadata": {"labels": {"a": "b"}}}, namespace="shop")
+        credit(server, WEBSITES, labelled, label)
+        before_writes(server, lambda: touch(server, WEBSITES, "b"), name="b")
+        assert await step.sends(deleting(WEBSITES, "b")) == "delete"
+    assert len(server.objects(WEBSITES)) == 1
 
 
 # ---------------------------------------------------------------------- get_or_create without an owner

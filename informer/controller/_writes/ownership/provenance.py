@@ -119,6 +119,11 @@ def has_lasting_evidence(reconcile: ReconcileWriter, resource: Resource, obj: Ku
     """Return whether an object is ours for a reason that still holds after another client has added a field."""
     if reconcile.writer.name in applied_fields(obj) and not _may_be_only_tagged(reconcile, resource, obj):
         return True
+    return _has_evidence_besides_apply(reconcile, obj)
+
+
+def _has_evidence_besides_apply(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether we have created an object, have marked it with a contribution, or have had it handed over."""
     if has_creator(reconcile, obj):
         return True
     if obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == _hand_over_value(reconcile, obj):
@@ -128,7 +133,9 @@ def has_lasting_evidence(reconcile: ReconcileWriter, resource: Resource, obj: Ku
 
 def stays_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether an object is ours whatever another client adds to it, even content beside our labels."""
-    return has_lasting_evidence(reconcile, resource, obj) and not _has_applied_only_tags(reconcile, resource, obj)
+    if _has_applied_only_tags(reconcile, resource, obj):
+        return _has_evidence_besides_apply(reconcile, obj)
+    return has_lasting_evidence(reconcile, resource, obj)
 
 
 def _has_applied_only_tags(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
