@@ -34,6 +34,8 @@ READABLE = "Readable"
 """The `reason` of the Event about an object that has had the Event `Unreadable`, and is valid again."""
 RECONCILE_FAILED = "ReconcileFailed"
 """The `reason` of the Event about an object whose reconciles keep failing."""
+NOT_DELETED = "NotDeleted"
+"""The `reason` of the Event about an object whose finalizer has left someone else's object."""
 BURST = 25
 """How many Events of one type an object can get at once. It then gets one every `REFILL_SECONDS`, as in client-go."""
 REFILL_SECONDS = 300.0
@@ -133,7 +135,7 @@ class EventRecorder:
         """Take one token from an object's bucket. Return False if the bucket is empty."""
         # Routine Events can keep a bucket empty. So each type has its own, as in client-go, and so do the library's
         # own Events.
-        bucket = (uid, warning, reason in {UNREADABLE, READABLE, RECONCILE_FAILED})
+        bucket = (uid, warning, reason in {UNREADABLE, READABLE, RECONCILE_FAILED, NOT_DELETED})
         now = asyncio.get_running_loop().time()
         allowance = self._allowances.get(bucket) or _Allowance(BURST, now)
         allowance.left = min(BURST, allowance.left + (now - allowance.at) / REFILL_SECONDS)

@@ -163,6 +163,19 @@ async def test_finalizer_warns_about_each_object(server, caplog):
     assert len(warnings(caplog)) == len(server.objects(EVENTS)) == 2
 
 
+async def test_warnings_of_the_program_do_not_suppress_the_event(server):
+    """When the program has used up an object's allowance of Warning Events, it should still record `NotDeleted`."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+    async def act(context):
+        for _ in range(30):
+            context.event("ApplyFailed", "the name is taken", warning=True)
+        await deleting(foreign=False)(context)
+
+    await finalize(server, act)
+    assert sorted(event["reason"] for event in server.objects(EVENTS)) == ["ApplyFailed", "NotDeleted"]
+
+
 @pytest.mark.parametrize("case", ["ordinary reconcile", "terminating", "kept by a person"])
 async def test_object_that_cannot_leak_causes_no_warning(server, caplog, case):
     """When another reconcile follows, or the object is terminating or kept on purpose, it should not warn."""

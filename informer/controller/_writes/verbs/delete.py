@@ -20,6 +20,7 @@ from informer._core.errors import ApiError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._failures import Refusal
+from informer.controller._writes.events import NOT_DELETED
 from informer.controller._writes.managed_fields import managers_of
 from informer.controller._writes.ownership import adoption, omitted_parents, provenance
 from informer.controller._writes.reconcile_writer import ORPHAN, ReconcileWriter
@@ -160,7 +161,7 @@ class Delete(Verb):
             subject = reconcile.reconciled
             cause = Refusal(self.resource, self.key, _NOT_OURS).event_text(reconcile.namespace)
             message = f"{cause}, so it is not deleted"
-            reconcile.writer.events.record(subject.resource, subject.object, "NotDeleted", message, warning=True)
+            reconcile.writer.events.record(subject.resource, subject.object, NOT_DELETED, message, warning=True)
 
     def _may_leak(self, obj: KubeObject) -> bool:
         """Return whether this was the last chance to delete an object, and nobody has decided what becomes of it."""
