@@ -9,10 +9,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from eviction import Requeue
+from informer._core._aio import TimeSlice
 from informer._core.timers import tick_seconds
 from informer.controller._workqueue import TURNS_PER_ROUND, Backoff, Entry, Waiting, WorkQueue, seconds_to_deadline
 
@@ -69,8 +70,7 @@ class UrgentQueue(WorkQueue[str]):
     def retry_when(self, key: str, condition: Callable[[], bool]) -> None:
         """End the backoff of a key that has just failed as soon as a condition is true. This does not add a retry."""
         self._retry_conditions[key] = condition
-        if self._poll_timer is None and not self._closed:
-            self._poll_timer = asyncio.get_running_loop().call_later(_POLL_SECONDS, self._poll)
+        self._schedule_poll()
 
     def forget(self, key: str) -> None:
         """Drop the urgency of a key whose object no longer exists."""
@@ -85,17 +85,32 @@ class UrgentQueue(WorkQueue[str]):
         for key in [*self._deadlines]:
             self._cancel_deadline(key)
 
-    def _poll(self) -> None:
+    def _schedule_poll(self) -> None:
+        if self._retry_conditions and self._poll_timer is None and not self._closed:
+            loop = asyncio.get_running_loop()
+            self._poll_timer = loop.call_later(_POLL_SECONDS, lambda: self._poll(deque(self._retry_conditions)))
+
+    def _poll(self, keys: deque[str]) -> None:
+        """Test the conditions of keys in time slices, because after a relist each one may search a large quarantine."""
         self._poll_timer = None
-        conditions, self._retry_conditions = self._retry_conditions, {}
-        for key, condition in conditions.items():
-            entry = self._entries.get(key)
-            if entry is None or not entry.ticket:
-                continue  # No retry is delayed: the error was terminal, or the key is due anyway.
-            if condition():
-                self.add(key, priority=entry.priority)
-            else:
-                self.retry_when(key, condition)
+        time_slice = TimeSlice()
+        time_slice.begin()
+        while keys:
+            if time_slice.expired():
+                self._poll_timer = asyncio.get_running_loop().call_soon(self._poll, keys)
+                return
+            self._retry_if_ready(keys.popleft())
+        self._schedule_poll()
+
+    def _retry_if_ready(self, key: str) -> None:
+        condition = self._retry_conditions.pop(key, None)
+        entry = self._entries.get(key)
+        if condition is None or entry is None or not entry.ticket:
+            return  # No retry is delayed: the error was terminal, or the key is due anyway.
+        if condition():
+            self.add(key, priority=entry.priority)
+        else:
+            self._retry_conditions[key] = condition
 
     def _record_failure(self, entry: Entry[str], error: BaseException, now: float) -> float:
         retry_at = super()._record_failure(entry, error, now)

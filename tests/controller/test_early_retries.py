@@ -1,14 +1,17 @@
 """A backoff ends at a deadline, and when a cache that raised `IncompleteError` is complete again."""
 
 import asyncio
+from collections import Counter
 from contextlib import asynccontextmanager, suppress
 from itertools import pairwise
+from time import sleep
 
 import pytest
 
 from eviction import Deadline
 from informer import ApiError, IncompleteError, checks
 from informer.controller import Backoff, Requeue, RetryError, TerminalError
+from informer.controller._urgent_queue import UrgentQueue
 from informer.testing import now
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, website
 
@@ -238,3 +241,28 @@ async def test_other_failure_backs_off_after_the_repair(server):
     store(server, "c", "1")
     async with reading(server, read) as (_, times):
         assert len(await delays_after(times, lambda: store(server, "c", "1s"))) == 1
+
+
+async def test_slow_conditions_do_not_block_the_event_loop():
+    """When many failed keys each need a search of the quarantine, it should let other tasks run between the searches."""
+    queue = UrgentQueue(Backoff(initial=60))
+    iteration = 0
+    searches = Counter()
+
+    def search():
+        sleep(0.001)
+        searches[iteration] += 1
+        return True
+
+    for number in range(100):
+        queue.add(str(number))
+        item = await queue.get()
+        queue.retry_when(item.key, search)
+        queue.done(item, RuntimeError())
+    await asyncio.sleep(1)
+    for _ in range(100):
+        iteration += 1
+        await asyncio.sleep(0)
+    assert len(queue) == searches.total() == 100
+    assert max(searches.values()) <= 10
+    queue.shut_down()
