@@ -327,6 +327,8 @@ class Controller[M = KubeObject](Runner):
         elif obj is None:
             return self._work_on_unselected(queue, item, writer, free)
         elif not self._postpone(queue, item, obj):
+            if self._terminating.awaits_only_others(item.key):
+                queue.return_turn()  # No function will be called.
             return self._work(queue, item, obj, writer, free)
         return None
 

@@ -153,6 +153,10 @@ class Terminating:
         """Drop an object that no longer exists, or that the controller no longer watches."""
         self._deletions.pop(key, None)
 
+    def awaits_only_others(self, key: str) -> bool:
+        """Return whether an object is being deleted, and does not have the controller's finalizer."""
+        return key in self._deletions and not self._is_held(self._deletions[key])
+
     def held_keys(self) -> list[str]:
         """Return the keys of the objects that wait for the controller's finalizer."""
         return [key for key, deletion in self._deletions.items() if self._is_held(deletion)]

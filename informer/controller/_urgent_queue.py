@@ -42,9 +42,10 @@ class UrgentQueue(WorkQueue[str]):
             self._lanes.expedite(entry)
 
     def return_turn(self) -> None:
-        """Do not count the last `get` as a turn, because its key needed no worker.
+        """Do not count the last `get` as a turn, because none of the caller's functions runs for its key.
 
-        Each finished cleanup queues a key without an object. Such keys would use up all turns of the routine lane.
+        Each finished cleanup queues such a key, whose object is gone or waits for another finalizer. These keys would
+        use up all turns of the routine lane.
         """
         self._lanes.return_turn()
 

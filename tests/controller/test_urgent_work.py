@@ -118,8 +118,9 @@ async def test_urgent_keys_do_not_starve_the_others(server):
     assert [name for name in order[:5] if not name.startswith("doomed")] == ["routine-1"]
 
 
+@pytest.mark.parametrize("others", [[], ["other.test/backup"]], ids=["one finalizer", "two finalizers"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["while running", "before a restart"])
-async def test_mass_deletion_does_not_hold_up_a_new_object(server, restarts):
+async def test_mass_deletion_does_not_hold_up_a_new_object(server, restarts, others):
     """When hundreds of slow cleanups are waiting, a new object should get the next worker that is free."""
     clock = asyncio.get_running_loop().time
     reconciled_at = {}
@@ -135,7 +136,7 @@ async def test_mass_deletion_does_not_hold_up_a_new_object(server, restarts):
             server.delete(WEBSITES, f"doomed-{number}", namespace="shop")
 
     for number in range(200):
-        server.create(WEBSITES, named(f"shop/doomed-{number}", finalizers=[FINALIZER]))
+        server.create(WEBSITES, named(f"shop/doomed-{number}", finalizers=[FINALIZER, *others]))
     if restarts:
         delete_all()
     async with operating(server, reconcile, lambda _, one: one.finalizer(FINALIZER, clean_up)):
@@ -147,7 +148,8 @@ async def test_mass_deletion_does_not_hold_up_a_new_object(server, restarts):
         created_at = clock()
         await asyncio.sleep(120)
     assert reconciled_at["new"] - created_at == pytest.approx(0.5, abs=0.01)
-    assert [obj["metadata"]["name"] for obj in server.objects(WEBSITES)] == ["new"]
+    left = {obj["metadata"]["name"]: obj["metadata"]["finalizers"] for obj in server.objects(WEBSITES)}
+    assert left == {"new": [FINALIZER]} | {f"doomed-{number}": others for number in range(200) if others}
 
 
 async def take_all(queue):
