@@ -390,6 +390,38 @@ async def test_two_controllers_keep_their_labels(scene: Scene, options: Any) -> 
     assert both.metadata.labels == {"first": "1", "second": "1"}
 
 
+async def test_two_controllers_keep_their_finalizers(scene: Scene) -> None:
+    """When two controllers apply different finalizers to the object that they reconcile, the second should raise."""
+    bodies = [{"metadata": {"name": "a", "finalizers": [f"a.test/{name}"]}} for name in ("first", "second")]
+    async with controllers(scene, scene.parents) as (first, second):
+        await first.apply("a", scene.parents, bodies[0])
+        with pytest.raises(ValueError, match=r"remove metadata\.finalizers.* the controller parents .* shared=True"):
+            await second.apply("a", scene.parents, bodies[1])
+        both = await second.apply("a", scene.parents, bodies[1], shared=True)
+    await scene.patch(scene.parents, "a", metadata={"finalizers": None})
+    assert sorted(both.metadata.finalizers) == ["a.test/first", "a.test/second"]
+
+
+async def test_child_can_begin_with_a_shared_apply_for_its_parent(scene: Scene) -> None:
+    """When another controller's shared apply has created an object, only the same parent should become its owner."""
+    async with controllers(scene, scene.parents) as (first, second):
+        await second.apply("a", CONFIG_MAPS, labelled(second="1"), shared=True)
+        with pytest.raises(ValueError, match="would be deleted with its owner"):
+            await first.apply("b", CONFIG_MAPS, with_data(first="1"))
+        await first.apply("a", CONFIG_MAPS, with_data(first="1"))
+    stored = await scene.get(CONFIG_MAPS)
+    assert (owners(stored), stored["metadata"]["labels"], stored["data"]) == (["a"], {"second": "1"}, {"first": "1"})
+
+
+async def test_namesake_of_another_kind_keeps_its_shared_fields(scene: Scene) -> None:
+    """When an object has shared fields for another kind's object of the parent's name, a first owner should be refused."""
+    await scene.create(ACCOUNTS, "a")
+    async with controllers(scene, ACCOUNTS) as (parents, accounts):
+        await accounts.apply("a", CONFIG_MAPS, with_data(account="1"), shared=True)
+        with pytest.raises(ValueError, match="would be deleted with its owner"):
+            await parents.apply("a", CONFIG_MAPS, with_data(parent="1"))
+
+
 async def test_two_controllers_can_write_a_whole_table(scene: Scene) -> None:
     """When two controllers each apply a whole table, the last one should be stored."""
     async with controllers(scene, scene.parents) as (first, second):

@@ -25,7 +25,7 @@ from informer.controller._writes.ownership.owner_references import (
 )
 from informer.controller._writes.ownership.provenance import (
     MARKER_ANNOTATION,
-    contributor_name,
+    contributor_names,
     contributors,
     creator_name,
     hand_over_command,
@@ -146,10 +146,10 @@ async def require_content_kept(
 
 
 def require_not_shared(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
-    """Raise if a first owner would get an object deleted that consists of the contributions of other reconciles."""
+    """Raise if a first owner would get an object deleted that consists of the contributions for other objects."""
     if references_of(obj) or reconcile.writer.name in applied_fields(obj):
         return  # in the second case it may be a child that was orphaned, or that was applied with `owned=False`
-    if contributors(reconcile, obj) - {contributor_name(reconcile)}:
+    if contributors(reconcile, obj) - contributor_names(reconcile):
         raise Refusal(resource, obj.key, "is shared by other objects").error(
             f"{resource} {obj.key} has fields that other reconciles have applied with shared=True, and they would be"
             " deleted with its owner. Choose another name, pass shared=True, or pass adopt=True to become the owner"

@@ -7,7 +7,7 @@ a field, so this check relies on memory. After a restart, one erasure can come b
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from informer._core.resource import Resource
@@ -28,7 +28,7 @@ def claim(reconcile: ReconcileWriter, resource: Resource, key: str, body: Mappin
 
     The note is made before the request, because two controllers often reconcile a new object at the same time.
     """
-    fields = frozenset(path for path, value in leaves(body) if value not in (None, {}, [])) - _UNOWNED_FIELDS
+    fields = frozenset(_fields_in(body)) - _UNOWNED_FIELDS
     controller, theirs = _part_of_other_controller(reconcile, resource, key)
     if theirs - fields:
         raise Refusal(resource, key, "has fields of another controller of this operator").error(
@@ -38,6 +38,15 @@ def claim(reconcile: ReconcileWriter, resource: Resource, key: str, body: Mappin
     part = AppliedPart(reconcile.controller, reconcile.key, fields)
     reconcile.writer.parts[object_id(resource, key)] = part
     reconcile.history.parts[resource, key, reconcile.writer.name] = part
+
+
+def _fields_in(body: Mapping[str, Any]) -> Iterator[Path]:
+    """Yield each field and finalizer of a body. Any other list is one field, since only the server knows its merge keys."""
+    for path, value in leaves(body):
+        if path == ("metadata", "finalizers") and isinstance(value, list):
+            yield from ((*path, str(name)) for name in value)
+        elif value not in (None, {}, []):
+            yield path
 
 
 def _part_of_other_controller(reconcile: ReconcileWriter, resource: Resource, key: str) -> tuple[str, frozenset[Path]]:

@@ -28,6 +28,7 @@ from informer.controller._writes.managed_fields import (
 from informer.controller._writes.ownership.owner_references import controller_of, references_of
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
+from informer.controller._writes.send.results import object_id
 
 MARKER_ANNOTATION = "kube-informer/applied-by"
 """An annotation that we apply so that we still own one field after a person has edited all the others.
@@ -71,6 +72,17 @@ def contributor_name(reconcile: ReconcileWriter) -> str:
     if reconcile.reconciled:
         return manager_name(reconcile.writer.name, reconcile.controller, reconcile.key)
     return manager_name(reconcile.writer.name, reconcile.controller)
+
+
+def contributor_names(reconcile: ReconcileWriter) -> set[str]:
+    """Return the field managers for `shared=True` of all controllers that reconcile the same object."""
+    names = {contributor_name(reconcile)}
+    if reconcile.reconciled:
+        reconciled = object_id(reconcile.reconciled.resource, reconcile.key)
+        for controller, informer in reconcile.writer.reconciled_informers().items():
+            if object_id(informer.resource, reconcile.key) == reconciled:
+                names.add(manager_name(reconcile.writer.name, controller, reconcile.key))
+    return names
 
 
 def is_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
