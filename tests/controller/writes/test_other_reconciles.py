@@ -186,6 +186,17 @@ async def test_filled_placeholder_stays_ours(scene: Scene, cache: Any) -> None:
     assert (result.metadata.labels, result["data"]) == ({"inject": "2"}, {"bundle": "theirs"})
 
 
+async def test_orphaned_placeholder_stays_ours(scene: Scene) -> None:
+    """When a child with only a label was filled by another program and then orphaned, it should get its owner again."""
+    async with controllers(scene, CONFIG_MAPS) as (parents, _):
+        await parents.apply("a", CONFIG_MAPS, labelled(inject="1"))
+    await scene.patch(CONFIG_MAPS, metadata={"ownerReferences": None}, data={"bundle": "theirs"})
+    async with controllers(scene, CONFIG_MAPS) as (parents, _):
+        await parents.apply("a", CONFIG_MAPS, labelled(inject="1"))
+    stored = await scene.get(CONFIG_MAPS)
+    assert (owners(stored), stored["data"]) == (["a"], {"bundle": "theirs"})
+
+
 async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:
     """When a filled placeholder lacks the marker, the apply should raise until a person has handed the object over."""
     await scene.apply("a", CONFIG_MAPS, labelled(inject="1"), owned=False)
@@ -259,6 +270,16 @@ async def test_namespaced_child_of_a_predecessor_is_awaited(scene: Scene) -> Non
     with pytest.raises(RetryError, match="still belongs to an earlier"):
         await scene.apply("a", CONFIG_MAPS, with_data(a="1"), adopt=True, take_fields_of=["user"])
     assert (await scene.patch(CONFIG_MAPS, metadata={"finalizers": None}))["data"] == {"a": "earlier"}
+
+
+async def test_shared_apply_awaits_the_child_of_a_predecessor(scene: Scene) -> None:
+    """When a shared apply would change a field of a child of an earlier parent of the same name, it should wait."""
+    await scene.apply("a", CONFIG_MAPS, with_data(a="1") | {"metadata": {"name": "c", "finalizers": ["a.test/hold"]}})
+    await scene.delete(scene.parents, "a")
+    await scene.create(scene.parents, "a", spec={})
+    with pytest.raises(RetryError, match="still belongs to an earlier"):
+        await scene.apply("a", CONFIG_MAPS, with_data(a="2"), shared=True)
+    assert (await scene.patch(CONFIG_MAPS, metadata={"finalizers": None}))["data"] == {"a": "1"}
 
 
 # ---------------------------------------------------------------------- shared applies

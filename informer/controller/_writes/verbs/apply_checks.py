@@ -98,6 +98,7 @@ async def require_takeable(
     The dry run and the write have the same precondition, so the write takes exactly the fields that the dry run shows.
     """
     assert attempt.comparable_base
+    await adoption.require_no_earlier_owner(reconcile, spec.resource, attempt.comparable_base)
     result = await dry_run_with_force(reconcile, spec, attempt)
     if result:  # otherwise the object is gone, which the apply itself will report
         stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.comparable_base)

@@ -96,10 +96,11 @@ def _marks_reconciled_kind(reconcile: ReconcileWriter, spec: ApplySpec, base: Ba
 
     Both have the same field manager. The object's own reconcile never adds the marker, but does not remove it either.
     """
-    if spec.mode is OwnershipMode.CONTROLLER or spec.manager != reconcile.writer.name:
+    if spec.manager != reconcile.writer.name or not reconcile.writer.reconciles(spec.resource):
         return False
-    if not reconcile.writer.reconciles(spec.resource):
-        return False
+    if spec.mode is OwnershipMode.CONTROLLER:
+        # Once it is orphaned, a child without content would look like a user's object that we have labelled.
+        return spec.is_part
     own = reconcile.reconciled
     if own and object_id(own.resource, reconcile.key) == object_id(spec.resource, spec.key):  # in any API version
         return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
