@@ -31,6 +31,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_shared_apply_keeps_a_value_that_was_patched,
     test_shared_apply_keeps_a_value_without_a_manager,
     test_shared_apply_keeps_the_fields_of_another_parents_child,
+    test_shared_apply_keeps_the_items_of_the_parent,
     test_two_controllers_can_write_a_whole_table,
     test_two_controllers_keep_their_fields_of_the_reconciled_object,
     test_two_controllers_keep_their_finalizers,

@@ -20,7 +20,7 @@ from informer.controller import Context, Manager, RetryError
 from informer.resources import NAMESPACES
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, owners, reference
-from tests.controller.writes.test_races import ACCOUNTS, Scene, with_data
+from tests.controller.writes.test_races import ACCOUNTS, Scene, account, pull_secrets, with_data
 from tests.sending import request
 
 MARKER = "kube-informer/applied-by"
@@ -107,15 +107,38 @@ async def test_unowned_object_keeps_its_content(scene: Scene, cache: Any, option
     assert (stored["data"], stored["metadata"]["labels"].keys()) == ({"a": "1"}, {"app", "checked", "patched"})
 
 
-async def test_child_keeps_its_content_beside_a_copied_owner(scene: Scene) -> None:
+@every_cache
+async def test_child_keeps_its_content_beside_a_copied_owner(scene: Scene, cache: Any) -> None:
     """When a child's own reconcile repeats its owner reference but not its content, it should raise."""
-    async with controllers(scene, CONFIG_MAPS) as (parents, maps):
+    async with controllers(scene, CONFIG_MAPS, **cache) as (parents, maps):
         child = await parents.apply("a", CONFIG_MAPS, with_data(a="1"))
         body = {"metadata": {"name": "c", "ownerReferences": child["metadata"]["ownerReferences"]}}
         with pytest.raises(ValueError, match=r"would remove its data\.a"):
             await maps.apply("c", CONFIG_MAPS, body)
     assert MARKER not in child.metadata.annotations
     assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "1"}
+
+
+@every_cache
+@pytest.mark.parametrize("options", [{}, {"owned": False}], ids=str)
+async def test_shared_apply_keeps_the_items_of_the_parent(scene: Scene, cache: Any, options: Any) -> None:
+    """When an object's own reconcile would replace an atomic list that another reconcile has applied, it should raise."""
+    async with controllers(scene, ACCOUNTS, **cache) as (parents, accounts):
+        await parents.apply("a", ACCOUNTS, account("parent"), **options)
+        with pytest.raises(ValueError, match=r"would replace imagePullSecrets.*context\.edit\(\)"):
+            await accounts.apply("c", ACCOUNTS, account("own"), shared=True)
+        await accounts.apply("c", ACCOUNTS, account("parent", checked="yes"), shared=True)
+    assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == pull_secrets("parent")
+
+
+@every_cache
+async def test_own_list_can_become_shared(scene: Scene, cache: Any) -> None:
+    """When a controller has applied a list to a user's object, its shared apply should be able to replace that list."""
+    await scene.create(ACCOUNTS, automountServiceAccountToken=False)
+    async with controllers(scene, ACCOUNTS, **cache) as (_, accounts):
+        await accounts.apply("c", ACCOUNTS, account("old"))
+        await accounts.apply("c", ACCOUNTS, account("new"), shared=True)
+    assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == pull_secrets("new")
 
 
 @every_cache

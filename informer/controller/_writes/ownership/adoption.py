@@ -126,17 +126,22 @@ async def require_no_other_parent(
         )
 
 
+async def was_applied_by_other_reconcile(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether the main field manager's apply to the reconciled object is that of another object's reconcile."""
+    manager = reconcile.writer.name
+    parent = await other_parent(reconcile, obj, ())
+    is_child = parent is not None and parent["uid"] in owner_uids(obj, {manager})
+    return is_child or owns_marker(obj, manager)
+
+
 async def require_content_kept(
     reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, body: Mapping[str, Any]
 ) -> None:
     """Raise if an apply to the reconciled object would remove content that another object's reconcile has applied."""
-    manager = reconcile.writer.name
-    parent = await other_parent(reconcile, obj, ())
-    is_child = parent is not None and parent["uid"] in owner_uids(obj, {manager})
-    if not is_child and not owns_marker(obj, manager):
+    if not await was_applied_by_other_reconcile(reconcile, obj):
         return
     lookup = StepLookup()
-    content = (path for path in applied_paths(obj, manager) if path[0] != "f:metadata")
+    content = (path for path in applied_paths(obj, reconcile.writer.name) if path[0] != "f:metadata")
     removed = [path for path in content if not lookup.has_field(body, path)]
     if removed:
         raise Refusal(resource, obj.key, "was applied for another object").error(

@@ -97,10 +97,11 @@ async def _read_if_permitted(reconcile: ReconcileWriter, spec: ApplySpec) -> Kub
 async def _may_hide_other_parent(
     reconcile: ReconcileWriter, spec: ApplySpec, cached: KubeObject, wanted: Sequence[Reference]
 ) -> bool:
-    """Return whether only the missing `managedFields` would show if the apply removes another parent's reference."""
+    """Return whether only the missing `managedFields` would show if the apply undoes that of another parent."""
     if spec.shared or spec.adopt or entries(cached):
         return False
-    return await other_parent(reconcile, cached, wanted) is not None
+    # A child that repeats the reference to its parent may still remove the parent's content.
+    return await other_parent(reconcile, cached, () if spec.is_reconciled else wanted) is not None
 
 
 async def _raises(check_ownership: _Check, obj: KubeObject) -> bool:

@@ -75,13 +75,17 @@ async def require_lists_kept(reconcile: ReconcileWriter, spec: ApplySpec, attemp
     if not spec.is_reconciled or not atomic_values.may_be_in(spec.body):
         return
 
+    stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.comparable_base)
+    ours = {spec.manager}
+    if spec.shared and not await adoption.was_applied_by_other_reconcile(reconcile, stored):
+        ours.add(reconcile.writer.name)  # the controller may be switching to `shared=True`
+
     def is_another_managers(entry: Entry) -> bool:
         # Our own edits count too, because an edit that adds one item becomes the owner of everyone's items.
         manager = entry.get("manager")
-        is_our_apply = manager in {spec.manager, reconcile.writer.name} and entry.get("operation") == "Apply"
+        is_our_apply = manager in ours and entry.get("operation") == "Apply"
         return not is_our_apply and manager not in spec.take_from
 
-    stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.comparable_base)
     at_risk = atomic_values.at_risk(stored, spec.body, is_another_managers)
     if at_risk:
         result = await dry_run_with_force(reconcile, spec, Attempt(spec.body, spec.body, stored, stored))
