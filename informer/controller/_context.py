@@ -584,6 +584,7 @@ class Context:
         - It goes to the object being reconciled, and would remove content that another object's reconcile has applied.
         - It goes to the object being reconciled or has only metadata, and would remove a field of such an apply by
           another controller. This check relies on memory, so after a restart one removal can come before the error.
+          It does not compare the items of lists, except for finalizers.
 
         If a cache shows an object without any field, the first shared apply can wait for a second. Otherwise the object
         could not be told from one that this apply has created, because the server records times to the second.
