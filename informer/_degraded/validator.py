@@ -52,7 +52,7 @@ class Validator:
         if decode is not None:
             _refuse_coroutine_function(decode, "decode")
         fields = [check for check in self._checks if isinstance(check, FieldCheck)]
-        compiled = [check for check in fields if not check.required and all(map(_can_be_compiled, parsed(check).steps))]
+        compiled = [check for check in fields if _is_plain(check)]
         self._projection = (
             Projection((parsed(check).steps, parsed(check).judge) for check in compiled) if compiled else None
         )
@@ -90,12 +90,12 @@ class Validator:
                 findings[position] = found
         problems: list[Problem] = []
         harmless: list[Problem] = []
-        for position, found in sorted(findings.items()):
-            check = self._checks[position]
-            problems += found
-            harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
-            refusals[f"{_name(check)} refuses them"] += 1
-        if problems:
+        if findings:
+            for position, found in sorted(findings.items()):
+                check = self._checks[position]
+                problems += found
+                harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
+                refusals[f"{_name(check)} refuses them"] += 1
             problems = self._without_secrets_of_model(problems, obj)
         value: object = obj
         if (decode := self.decode) is not None:
@@ -153,6 +153,12 @@ def _quotes_no_other_field(check: Check, problem: Problem) -> bool:
 
 def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:
     return decode(KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version))
+
+
+def _is_plain(check: FieldCheck) -> bool:
+    """Return whether a `Projection` can run in place of a check. A subclass's own `__call__` may reject more."""
+    has_own_call = type(check).__call__ is not FieldCheck.__call__
+    return not check.required and not has_own_call and all(map(_can_be_compiled, parsed(check).steps))
 
 
 def _can_be_compiled(step: str | None) -> bool:

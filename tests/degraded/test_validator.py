@@ -209,3 +209,13 @@ def test_object_containing_nan_is_reported_as_invalid_json():
     raw = KubeObject(b'{"metadata":{"name":"a"},"spec":{"drainTimeout":NaN}}', "a")
     (problem,) = Validator([checks.duration("spec.drainTimeout")], None)(raw)[1]
     assert "not readable as JSON" in problem.reason
+
+
+def test_subclass_of_a_field_check_is_called() -> None:
+    """When a subclass of `FieldCheck` rejects more than its rule does, the validator should report its problems."""
+
+    class Stricter(FieldCheck):
+        def __call__(self, obj):
+            return [*super().__call__(obj), Problem(("spec", "count"), "", "too many")]
+
+    assert paths(Stricter("spec.size", lambda _: None, "anything")) == ["spec.count"]
