@@ -7,6 +7,8 @@ back on what is known without a request. A healthy informer never gets here, so 
 
 from __future__ import annotations
 
+__lazy_modules__ = ["difflib"]  # only a mistake needs it
+
 import asyncio
 import difflib
 import math

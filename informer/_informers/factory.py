@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Any, Self, overload
 
 from attrs import evolve, fields_dict, frozen
+from msgspec import Struct
 
 from informer._client.http.api_client import find_api_client
 from informer._client.http.transport import CallsApi, Transport
@@ -116,8 +117,7 @@ def _require_wrapped_source(source: object) -> None:
         )
 
 
-@frozen(eq=False)
-class FactorySetup:
+class FactorySetup(Struct, frozen=True):
     """What the informers of one factory have in common. The rest of the library gets it from `setup_of`."""
 
     api: Transport

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["difflib"]  # only a mistake needs it
+
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -9,6 +11,7 @@ from difflib import get_close_matches
 from typing import Any, Literal, Protocol
 
 from attrs import evolve, field, frozen
+from msgspec import Struct
 
 from informer._codec import fields
 from informer._codec.fields import Found, Steps
@@ -60,8 +63,7 @@ def as_words(words: Iterable[str]) -> tuple[str, ...]:
     return found
 
 
-@frozen
-class ParsedCheck:
+class ParsedCheck(Struct, frozen=True):
     """The steps of a `FieldCheck`'s path, and its verdict on one value. The library gets it from `parsed`."""
 
     steps: Steps
