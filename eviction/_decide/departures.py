@@ -25,6 +25,7 @@ from typing import Final, Literal
 
 from attrs import define, field, frozen
 
+from eviction._decide.lookup_queue import LookupQueue
 from eviction._decide.pods import FINISHED, PodRef, origin_of
 
 PATIENCE_SECONDS: Final = 300.0
@@ -218,6 +219,7 @@ class Departures:
         self._workloads: _Records[WorkloadEvictions] = _Records()
         self.has_logged_forbidden_lookup = False
         self.no_lookups_until = -math.inf
+        self.lookup_queue = LookupQueue()
 
     def is_leaving(self, pod: PodRef, now: float) -> bool:
         """Return whether an earlier call has evicted the pod, found it gone, or was given it as terminating."""

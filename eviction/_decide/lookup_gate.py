@@ -5,7 +5,8 @@ Lookups are less important than evictions, so they must neither overload the API
 1. A 429 or a Retry-After pauses the whole throttle, as it does for an eviction.
 2. After a lookup that fails or is slow, all lookups wait for as long as it took, beyond any pause. Evictions go on,
    because otherwise the lookups of the first nodes would starve the later nodes.
-3. The pod of that lookup also backs off exponentially, because otherwise the first nodes would take every turn.
+3. The pod of that lookup also backs off exponentially.
+4. The pods that were turned away go first (`LookupQueue`), because otherwise the first nodes would take every turn.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from attrs import frozen
 
 from eviction._decide.backoff import asks_to_stop
 from eviction._decide.departures import PATIENCE_SECONDS, Departure
+from eviction._decide.lookup_queue import YIELD_SECONDS
 from eviction._decide.refusal import Refusal
 from eviction._decide.throttle import EvictionThrottle, records_of
 from eviction._decide.throttle_gate import with_stable_message
@@ -41,6 +43,22 @@ class LookupGate:
             until = max(until, departure.backoff_until)
         # The rounding tolerates a timer that fires early.
         return max(round(until - self._throttle.now(), 2), self._throttle._pause_seconds())
+
+    def ask(self, departure: Departure, *, is_urgent: bool = False) -> float:
+        """Return 0 if the pod's lookup is to be sent now, or else the seconds after which to ask again.
+
+        An urgent lookup waits neither for the pod's own backoff nor for other pods.
+        """
+        departures, now = records_of(self._throttle).departures, self._throttle.now()
+        queue = departures.lookup_queue
+        if seconds := self.wait_seconds(departure, ignores_backoff=is_urgent):
+            if now >= departure.backoff_until:
+                queue.join(departure)
+            return seconds
+        if not is_urgent and queue.must_yield(departure, now, open_since=departures.no_lookups_until):
+            return YIELD_SECONDS
+        queue.leave(departure)
+        return 0.0
 
     def record(self, departure: Departure, failure: Refusal | None, *, began_at: float) -> None:
         """Record a lookup that began at this time on the throttle's clock, and has just ended."""

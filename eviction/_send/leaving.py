@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -51,7 +52,7 @@ class LeavingPods:
 
         async def look_up(pod: PodRef, departure: Departure) -> None:
             async with slots:
-                is_answered = not self._gate.wait_seconds(departure) and await self._look_up(pod, departure)
+                is_answered = not self._gate.ask(departure) and await self._look_up(pod, departure)
             if not is_answered:
                 self._unconfirmed.append(departure)
             elif needs_another_eviction(pod, departure, self._now(), is_forcing=self.triage.is_forcing):
@@ -119,10 +120,12 @@ class LeavingPods:
         left = self._deadline.remaining()
         # No request is sent after the deadline, so without this lookup a pod that is gone could be reported then.
         is_last_check = left is not None and left <= departure.interval(self._now())
-        if not is_last_check and (departure.trusts_list(pod, self._now()) or self._gate.is_paused):
+        if not is_last_check and departure.trusts_list(pod, self._now()):
             departure.postpone(self._now())
-        elif seconds := self._gate.wait_seconds(departure, ignores_backoff=is_last_check):
-            departure.postpone(self._now(), at_most=seconds)
+        elif seconds := self._gate.ask(departure, is_urgent=is_last_check):
+            # An overloaded server gets no early retry, whose rejection would pause the evictions again.
+            is_early = is_last_check or not self._gate.is_paused
+            departure.postpone(self._now(), at_most=seconds if is_early else math.inf)
         else:
             await self._look_up(pod, departure)
             departure.postpone(self._now())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+from collections import Counter
 from datetime import UTC, datetime
 
 import pytest
@@ -23,14 +24,14 @@ class Cluster:
     """An API client with its server, and a throttle. A pod's name begins with that of its node.
 
     Attributes:
-        failures: The responses to the next lookups, in place of a list.
+        failures: The responses to the next lookups, in place of a list. None stands for the list.
         lookups: The time and the pod of each lookup.
         evictions: The time, the pod and the grace period of each eviction.
     """
 
     stops_after: float = 30
     lookup_seconds: float = 0
-    failures: list[Response] = Factory(list)
+    failures: list[Response | None] = Factory(list)
     lookups: list[tuple[float, str]] = Factory(list)
     evictions: list[tuple[float, str, int | None]] = Factory(list)
     held_by_finalizer: bool = False
@@ -67,8 +68,8 @@ class Cluster:
         name = dict(options["query_params"])["fieldSelector"].partition("=")[2]
         self.lookups.append((self.now(), name))
         await asyncio.sleep(self.lookup_seconds)
-        if self.failures:
-            return self.failures.pop(0)
+        if self.failures and (failure := self.failures.pop(0)) is not None:
+            return failure
         items = [{"metadata": {"uid": one.uid}} for one in self.pods() if one.name == name]
         return Response(200, json.dumps({"kind": "PodList", "items": items}).encode())
 
@@ -214,6 +215,44 @@ async def test_slow_lookups_of_stuck_pods_leave_turns_for_other_nodes(cluster):
     lists["last"] = cluster.pods("last")
     assert await cluster.passes(lists, 120) == pytest.approx(2)
     assert (await cluster.call(lists["last"], "last")).requeue == Requeue.DONE
+
+
+@pytest.mark.parametrize(
+    ("lookup_seconds", "failures"),
+    [(4, []), (5, []), (0, [None, OVERLOAD] * 1000)],
+    ids=["slow", "timing out", "every second one rejected"],
+)
+async def test_every_stuck_node_keeps_getting_lookups(cluster, lookup_seconds, failures):
+    """When more pods are stuck than their backoff leaves turns for, it should look each of them up again and again."""
+    cluster.lookup_seconds, cluster.failures = lookup_seconds, list(failures)
+    lists = cluster.terminating_nodes(40)
+    await cluster.passes(lists, 1500)
+    counts = Counter(name for _, name in cluster.lookups)
+    assert min(counts[pods[0].name] for pods in lists.values()) >= 2
+
+
+async def test_slow_lookups_of_stuck_pods_do_not_prevent_a_forced_eviction(cluster):
+    """When the lookups of 40 stuck nodes take every turn, it should force the last node's pod after one round."""
+    cluster.lookup_seconds = 4
+    lists = cluster.terminating_nodes(40)
+    await cluster.passes(lists, 400)
+    cluster.add("last-a", gone_at=1e6)
+    end = cluster.now() + 42 * 8
+    while cluster.now() < end:
+        for node, pods in lists.items():
+            await cluster.call(pods, node)
+        await cluster.call(node="last", grace_period=0)
+        await asyncio.sleep(4)
+    assert cluster.pods("last") == []
+
+
+async def test_pod_that_has_left_the_list_delays_one_lookup_by_a_second(cluster):
+    """When the pods that wait for a lookup are no longer given, it should wait for them only once, for a second."""
+    cluster.failures.append(status(500))
+    lists = cluster.terminating_nodes(10)
+    await cluster.passes(lists, 1.5)
+    await cluster.passes({"n0": lists["n0"]}, 20)
+    assert cluster.lookup_times == [1, 4, 8, 16]
 
 
 async def test_backoff_of_a_pod_ends_at_five_minutes(cluster):

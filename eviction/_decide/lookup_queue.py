@@ -1,0 +1,57 @@
+"""Give the lookups of leaving pods their turns in order, while the API server allows only a few. This module does no I/O.
+
+A caller usually visits its nodes in a fixed order, so the first nodes would take every turn. A pod that is turned away
+therefore joins a queue, and the other pods let the head of that queue go first. They wait for only one more call,
+because nothing reports that the head has left its caller's list.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
+
+if TYPE_CHECKING:
+    from eviction._decide.departures import Departure
+
+YIELD_SECONDS: Final = 1.0
+"""How long a pod waits for the head of the queue."""
+
+
+class LookupQueue:
+    """The pods of one throttle that wait for a lookup. Tasks and threads can share an instance."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        # When each pod began to wait for the head. The keys are weak, so that a pod leaves with its record.
+        self._yielded_at: WeakKeyDictionary[Departure, float] = WeakKeyDictionary()
+
+    def join(self, departure: Departure) -> None:
+        """Add a pod that was turned away because all lookups have to wait. A pod in the queue keeps its place."""
+        with self._lock:
+            self._yielded_at[departure] = -math.inf
+
+    def leave(self, departure: Departure) -> None:
+        """Remove a pod whose lookup begins."""
+        with self._lock:
+            self._yielded_at.pop(departure, None)
+
+    def must_yield(self, departure: Departure, now: float, *, open_since: float) -> bool:
+        """Return whether the pod has to let another go first. Lookups have been allowed since `open_since`."""
+        with self._lock:
+            if self._due_head(now) in (None, departure):
+                return False
+            yielded_at = self._yielded_at.get(departure, -math.inf)
+            if yielded_at == -math.inf or yielded_at < open_since:
+                yielded_at = self._yielded_at[departure] = max(now, open_since)
+            if round(now - yielded_at, 1) < YIELD_SECONDS:
+                return True
+            # A whole pass has gone by, so the pods that have not come for their turn lose their places.
+            while (head := self._due_head(now)) is not None and self._yielded_at[head] < yielded_at:
+                del self._yielded_at[head]
+            return False
+
+    def _due_head(self, now: float) -> Departure | None:
+        head = next(iter(self._yielded_at), None)
+        return head if head is not None and head.is_check_due(now) else None
