@@ -27,6 +27,7 @@ from attrs import define, field, frozen
 
 from eviction._decide.lookup_queue import LookupQueue
 from eviction._decide.pods import FINISHED, PodRef, origin_of
+from eviction._decide.refusal import Refusal
 
 PATIENCE_SECONDS: Final = 300.0
 """After this long, a pod that has not stopped is reported, its eviction may be repeated, and an unused record goes."""
@@ -220,6 +221,7 @@ class Departures:
         self.has_logged_forbidden_lookup = False
         self.no_lookups_until = -math.inf
         self.lookup_queue = LookupQueue()
+        self.lookup_overload: Refusal | None = None  # the latest one
 
     def is_leaving(self, pod: PodRef, now: float) -> bool:
         """Return whether an earlier call has evicted the pod, found it gone, or was given it as terminating."""

@@ -62,14 +62,17 @@ class LookupGate:
 
     def record(self, departure: Departure, failure: Refusal | None, *, began_at: float) -> None:
         """Record a lookup that began at this time on the throttle's clock, and has just ended."""
-        now = self._throttle.now()
+        departures, now = records_of(self._throttle).departures, self._throttle.now()
+        if failure is None and departures.lookup_overload is not None:
+            # The server may still reject evictions, so this ends only a backoff that a lookup was the last to raise.
+            self._throttle._recovered_from(departures.lookup_overload, began_at)
         if failure is None and now - began_at < _SLOW_SECONDS:
             departure.backoff_seconds = 0.0
             return
         if failure is not None and asks_to_stop(failure):
-            self._throttle._overloaded(with_stable_message(failure), began_at)
+            departures.lookup_overload = with_stable_message(failure)
+            self._throttle._overloaded(departures.lookup_overload, began_at)
         seconds = self._throttle._pause_seconds() + max(now - began_at, _SLOW_SECONDS)
-        departures = records_of(self._throttle).departures
         departures.no_lookups_until = max(departures.no_lookups_until, now + seconds)
         departure.backoff_seconds = min(2 * max(seconds, departure.backoff_seconds), PATIENCE_SECONDS)
         departure.backoff_until = now + departure.backoff_seconds

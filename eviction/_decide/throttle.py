@@ -584,6 +584,11 @@ class EvictionThrottle:
             with self._lock:
                 self._pause.extend(refusal, now=self._now(), started=started)
 
+    def _recovered_from(self, overload: Refusal, started: float) -> None:
+        with self._lock:
+            if self._pause.refusal is overload:
+                self._pause.answered(started=started)
+
     def _pause_seconds(self) -> float:
         with self._lock:
             left = self._pause.until - self._now()

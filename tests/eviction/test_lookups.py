@@ -269,6 +269,35 @@ async def test_one_429_costs_seconds(cluster):
     assert cluster.now() == pytest.approx(5)
 
 
+@pytest.mark.parametrize(("between", "pauses"), [(None, [1, 1, 1]), (status(500), [1, 2, 4])], ids=["200", "500"])
+async def test_answered_lookup_resets_the_pause_of_lookups(cluster, between, pauses):
+    """When lookups get a 429 without Retry-After, it should double the pause only if none is answered in between."""
+    cluster.add("n0-a", gone_at=1e6)
+    await cluster.call()
+    seen = []
+    for _ in pauses:
+        for response in (between, evolve(OVERLOAD, headers={})):
+            cluster.failures = [response]
+            await asyncio.sleep(300)
+            await cluster.call()
+        seen.append(cluster.throttle.peek("other").retry_in)
+    assert seen == pytest.approx(pauses)
+
+
+async def test_answered_lookup_keeps_the_backoff_of_evictions(cluster):
+    """When only evictions keep getting a 429 without Retry-After, it should go on doubling their pause."""
+    api, seen = FakeApi({"a": evolve(OVERLOAD, headers={})}), []
+    cluster.add("n0-a", gone_at=1e6)
+    await cluster.call()
+    cluster.failures = [evolve(OVERLOAD, headers={})]
+    for _ in range(3):
+        await asyncio.sleep(60)
+        await cluster.call()
+        await asyncio.sleep(60)
+        seen.append((await evict_node(api, "other", [pod("a")], throttle=cluster.throttle)).requeue.delay)
+    assert seen == pytest.approx([2, 4, 8])
+
+
 async def test_lookup_that_a_deadline_cuts_short_delays_no_other(cluster):
     """When a node's deadline ends its lookup, it should look up the next node's pod at once."""
     lists = cluster.terminating_nodes(2, gone_at=0.5)
