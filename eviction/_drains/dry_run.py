@@ -159,7 +159,9 @@ class DryRun:
             if cannot_wait:
                 return self._fail_for_volumes(progress, (), f"{UNREACHABLE}; volumes not checked: {error}")
             return progress  # a real drain would try again
-        if cannot_wait and found.must_detach:
+        # A detachment that has begun needs no kubelet, and can finish while the drain waits for a pod's grace period.
+        waits_for_pod = any(pod.ref.phase not in FINISHED for pod in state.pending() + state.leaving(_NOW))
+        if cannot_wait and (found.must_begin_to_detach if waits_for_pod else found.must_detach):
             return self._fail_for_volumes(progress, found.names, UNREACHABLE)
         if needs_claims and found.may_stay:
             return self._fail_for_volumes(progress, found.names, found.problem)

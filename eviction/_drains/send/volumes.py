@@ -53,16 +53,23 @@ class AttachedVolumes:
         names: The name of each PersistentVolume or, if that is unknown, the volume's name in the node's status.
         may_stay: How many of these volumes may belong to pods that stay, whose claims could not be read.
         claim_error: Why such a claim could not be read.
+        detaching: How many of these volumes have left the node's status, because they are already being detached.
     """
 
     names: tuple[str, ...] = ()
     may_stay: int = 0
     claim_error: ApiError | None = None
+    detaching: int = 0
 
     @property
     def must_detach(self) -> bool:
         """Whether there are more volumes than the pods that stay can account for."""
         return len(self.names) > self.may_stay
+
+    @property
+    def must_begin_to_detach(self) -> bool:
+        """Whether `must_detach` will still be true when the volumes that are already detaching are gone."""
+        return len(self.names) - self.detaching > self.may_stay
 
     @property
     def problem(self) -> str:
@@ -266,6 +273,7 @@ class NodeVolumes:
         attached = {name: volume for name, volume in attached.items() if staying.isdisjoint((name, volume))}
         unexplained = self._ever_in_status - staying
         leaving_count = len(state.leaving_claims - state.staying_claims)
+        detaching = len(attached.keys() - _volumes_in_status(node).keys())
         may_stay = min(
             unreadable_claims,
             # A claim need not have an attached volume. To be safe, assume that the leaving pods' claims do. So without
@@ -273,9 +281,9 @@ class NodeVolumes:
             # that needs no attachment, such as NFS.
             max(0, len(unexplained) - leaving_count),
             # A volume that has left the node's status is being detached, no matter which pod used it.
-            len(attached.keys() & _volumes_in_status(node).keys()),
+            len(attached) - detaching,
         )
-        return AttachedVolumes(tuple(sorted(attached.values())), may_stay, claim_error)
+        return AttachedVolumes(tuple(sorted(attached.values())), may_stay, claim_error, detaching)
 
     async def _volume_names(self, claim: ClaimKey, node: str) -> set[str]:
         """Return the name of a claim's PersistentVolume, and the name that its VolumeAttachment has on this node."""

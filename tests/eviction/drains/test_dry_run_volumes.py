@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from eviction._drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer.testing import faults, match
 
 from .observing import times_of
-from .simulation import NODES, Simulation
+from .simulation import NODES, PODS, Simulation
 from .test_commands import INTERNAL_ERROR
 from .test_leftovers import dead_node
 from .test_out_of_service import taint
@@ -66,6 +67,22 @@ async def test_volumes_of_accepted_pods_do_not_count(server: Simulation, api: An
     """When the volume of an unreachable node belongs to a pod that stays or is accepted, it should pass the dry run."""
     pod = dead_node(server, detaches_after=900, owner="DaemonSet" if user == "DaemonSet" else "ReplicaSet")
     if user == "finished":
+        server.edit(pod, "Succeeded")
+        server.later(0.5, server.remove, pod)
+    predicted, real = await predict_and_drain(server, api, skip_wait_for_delete_timeout=1)
+    assert (predicted.failed, real.failed) == (failed, failed)
+
+
+@pytest.mark.parametrize(("pod_state", "failed"), [("running", False), ("skipped", True), ("finished", True)])
+async def test_volume_that_is_already_detaching(server: Simulation, api: Any, pod_state: str, failed: bool) -> None:
+    """When a volume is detaching from an unreachable node, it should pass if the drain would first wait for a pod."""
+    pod = dead_node(server)
+    if pod_state == "skipped":
+        server.delete(PODS, pod)
+        await asyncio.sleep(3600)
+    server.attach("n0", "data", 20)()
+    await asyncio.sleep(1)
+    if pod_state == "finished":
         server.edit(pod, "Succeeded")
         server.later(0.5, server.remove, pod)
     predicted, real = await predict_and_drain(server, api, skip_wait_for_delete_timeout=1)
