@@ -1,10 +1,12 @@
 """Only what the manual shows looks public. tests/docs/test_pages.py compares the names and members with the reference."""
 
 import importlib
+import inspect
 import pickle
 import pkgutil
 import re
 import traceback
+import typing
 
 from tests.docs.pages import page
 from tests.docs.test_pages import reference
@@ -33,3 +35,18 @@ def test_tracebacks_show_the_public_name_of_an_exception():
     for name, error in errors.items():
         assert re.match(rf"{name}\b", traceback.format_exception_only(error.__new__(error))[0])
         assert pickle.loads(pickle.dumps(error)) is error
+
+
+def test_type_hints_of_generic_classes_can_be_evaluated():
+    """When a tool calls `get_type_hints` on a public generic class or its methods, it should resolve every name.
+
+    With `from __future__ import annotations`, a method's annotations cannot see the type parameters of its class.
+    """
+    classes = [one for _, one, _ in reference() if isinstance(one, type) and one.__type_params__]
+    assert len(classes) > 10
+    for cls in classes:
+        typing.get_type_hints(cls)
+        for name, member in vars(cls).items():
+            function = member.fget if isinstance(member, property) else member
+            if inspect.isfunction(function) and (name == "__init__" or not name.startswith("_")):
+                typing.get_type_hints(function)

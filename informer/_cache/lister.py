@@ -1,7 +1,5 @@
 """Reads the cache by key, namespace, label selector or index. Reads send no request and are safe from any thread."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Callable, Collection, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
 from typing import Any, overload

@@ -6,8 +6,6 @@
    complete list (`_complete`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict

@@ -4,14 +4,12 @@ A `Scope` lists and watches, the `Lister` reads the caches, and the `waiting` mo
 `InformerRuntime` holds them together. This module is its public face.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from informer._cache.delta_queue import ChangeIterator
 from informer._cache.handlers import (
@@ -36,9 +34,7 @@ from informer._informers.options import InformerOptions, options_or_default
 from informer._informers.runtime import InformerRuntime
 from informer._informers.scope import PerNamespace, Scope
 from informer._listerwatcher.protocol import ListerWatcher
-
-if TYPE_CHECKING:
-    from informer._listerwatcher.shard import Shard
+from informer._listerwatcher.shard import Shard
 
 
 class SharedInformer[T]:

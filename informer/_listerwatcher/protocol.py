@@ -4,8 +4,6 @@ Wrap a source to filter or transform its objects, or implement a new source. Eac
 next to its value, so the value's type needs no metadata, and an object that cannot be decoded still has a key.
 """
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """The blocking `SharedInformer`, and the objects that it returns. Each forwards to its asyncio twin."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,7 +1,5 @@
 """`Controller`, which reconciles an informer's objects when they, or objects related to them, change."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable

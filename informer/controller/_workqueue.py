@@ -21,8 +21,6 @@ The queue can be used without a `Manager`:
 working on shop/web
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -3,6 +3,7 @@
 import inspect
 import re
 import typing
+from annotationlib import Format
 from operator import attrgetter
 
 import pytest
@@ -64,7 +65,7 @@ def signatures(function, left_out):
     """The parameters and result of a function and of each overload, with the asyncio spellings translated."""
     found = []
     for variant in (*typing.get_overloads(function), function):
-        signature = inspect.signature(variant)
+        signature = inspect.signature(variant, annotation_format=Format.STRING)
         kept = [one for one in signature.parameters.values() if one.name not in left_out]
         text = str(signature.replace(parameters=kept)).replace("api_client: 'CallsApi'", "client: 'Client'")
         text = text.replace("AsyncIterator[ConnectedClient]", "Connection")
