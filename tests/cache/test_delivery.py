@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from unittest.mock import patch
 
 import pytest
 
 from informer import KubeObject, SharedInformer
-from informer._cache.delta_queue import ChangeIterator, DeltaQueue
+from informer._cache.delta_queue import ChangeIterator, DeltaQueue, take_in_thread
 from informer._cache.handlers import SLOW_END_SECONDS, Callbacks, Handler
 from informer._core._aio import BackgroundTasks, TimeSlice
 from tests.support import Bench, good, obj, short, source
@@ -65,7 +66,7 @@ async def test_polling_returns_the_queued_events_and_then_none(queue: DeltaQueue
     """When an informer's event queue is polled with the method meant for other threads, each call should return the
     next event, or None once the queue is empty.
     """
-    take = ChangeIterator(queue, lambda: None)._take_in_thread
+    take = partial(take_in_thread, ChangeIterator(queue, lambda: None))
     assert [change.object.name for change in iter(take, None)] == ["a", "b"]
     assert len(queue) == 0
 

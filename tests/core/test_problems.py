@@ -286,7 +286,7 @@ def test_values_of_an_invalid_secret_are_neither_kept_nor_shown():
     shown = [repr(bad), str(bad), bad.summary, str(caught.value), str(QuarantinedError(bad)), *bad.fix_commands()]
     shown += [str(getattr(bad, a.name)) for a in bad.__attrs_attrs__]
     shown += [
-        str(evolve(bad, raw=raw)._kept_content.raw),
+        str(content_of(evolve(bad, raw=raw)).raw),
         str(evolve(bad, metadata=KubeObject.parse(raw).metadata).metadata),
     ]
     assert not [text for text in shown if planted in text]

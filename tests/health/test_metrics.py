@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from informer import ApiError, InformerOptions, KubeObject, Lister, SharedInformer
 from informer._core._aio import BackgroundTasks
 from informer._health.metrics import Recorder, observe
+from informer._informers.runtime import InformerRuntime
 from tests.support import degraded, source
 
 WIDGETS = "widgets.v1.example.test"
@@ -176,19 +177,19 @@ async def test_unreferenced_running_informer_keeps_its_series(registry: Collecto
     metrics should still be exported after a garbage collection.
     """
 
-    async def start() -> tuple[Lister[KubeObject], weakref.ref[SharedInformer]]:
+    async def start() -> tuple[Lister[KubeObject], weakref.ref[InformerRuntime]]:
         informer = SharedInformer(source("a"), options=options(registry, "x"))
         await informer.start()
-        return informer.lister, weakref.ref(informer)
+        return informer.lister, weakref.ref(informer._runtime)
 
     lister, reference = await start()
     await asyncio.sleep(1)
     gc.collect()
     assert len(lister) == 1
     assert registry.get_sample_value("informer_objects", {"resource": WIDGETS, "informer": "x"}) == 1
-    informer = reference()
-    assert informer is not None
-    await informer.stop()
+    runtime = reference()
+    assert runtime is not None
+    await runtime.lifetime.stop()
 
 
 @pytest.mark.parametrize("end", ["left", "cancelled", "stopped", "in a factory"])
