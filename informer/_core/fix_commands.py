@@ -23,6 +23,7 @@ from typing import Any, NamedTuple, Protocol
 
 from informer._core import fix_values
 from informer._core.fix_values import MARK, NewValue
+from informer._core.objects import ObjectMeta
 from informer._core.problems import HIDDEN_KEY, Path, Problem, excerpt
 from informer._core.resource import Resource, built_in_kind
 
@@ -48,7 +49,11 @@ class _InvalidObject(Protocol):
     @property
     def namespace(self) -> str: ...
     @property
+    def uid(self) -> str: ...
+    @property
     def resource_version(self) -> str: ...
+    @property
+    def metadata(self) -> ObjectMeta: ...
     @property
     def problems(self) -> Sequence[Problem]: ...
 
@@ -210,7 +215,7 @@ def _patch_command(
             values[problem.path] = value
         else:
             return None
-    payload = _merge_patch(problems, values) if merge else _json_patch(entry, problems, values)
+    payload = _merge_patch(problems, values) if merge else _json_patch(entry, problems, values, short=short)
     if payload is None:
         return None
     command = _kubectl("patch", entry, *options, "--type=merge" if merge else "--type=json")
@@ -267,11 +272,16 @@ def _json_object(members: Mapping[str, Any]) -> str:
     return f"{{{','.join(f'{_json(name)}:{text}' for name, text in texts)}}}"
 
 
-def _json_patch(entry: _InvalidObject, problems: Sequence[Problem], values: Mapping[Path, NewValue]) -> str | None:
+def _json_patch(
+    entry: _InvalidObject, problems: Sequence[Problem], values: Mapping[Path, NewValue], *, short: bool
+) -> str | None:
     """Return a JSON patch that first tests the current values, because list items may have moved in the meantime.
 
     If a value cannot be tested and `_needs_version_test` says so, the `resourceVersion` is tested instead. Return None
     if that version is needed but unknown, or if kubectl could not parse a field name.
+
+    A person runs the `short` command later, when the status that reports the problem has changed that version. For a
+    field of the spec, this command therefore tests the UID and the generation, if the object has them.
     """
     tests: dict[str, str] = {}
     changes = []
@@ -282,9 +292,13 @@ def _json_patch(entry: _InvalidObject, problems: Sequence[Problem], values: Mapp
         if _can_test(problem.value):
             tests[where] = problem.value
         elif _needs_version_test(problem, entry.resource):
-            if not entry.resource_version:
+            if short and problem.path[0] == "spec" and entry.uid and entry.metadata.generation:
+                tests["/metadata/uid"] = _json(entry.uid)
+                tests["/metadata/generation"] = _json(entry.metadata.generation)
+            elif entry.resource_version:
+                tests["/metadata/resourceVersion"] = _json(entry.resource_version)
+            else:
                 return None
-            tests["/metadata/resourceVersion"] = _json(entry.resource_version)
         # "add" can set a field that is missing, but in a list it would insert an item.
         verb = "replace" if problem.value or isinstance(problem.path[-1], int) else "add"
         changes.append(f'{{"op":"{verb}","path":{_json(where)},"value":{values[problem.path].json}}}')

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import re
 from collections import Counter
 from contextlib import asynccontextmanager
 from itertools import count
@@ -109,6 +111,34 @@ async def test_condition_follows_a_mistake_and_its_repair(server, changed):
         edit(server, ttl="1h")
         await asyncio.sleep(1)
         assert (ready(server)["status"], ready(server)["observedGeneration"]) == ("True", 3)
+
+
+@pytest.mark.parametrize("outlet", ["log", "Event"])
+@pytest.mark.parametrize("then", ["nothing", "edit", "recreation"])
+async def test_fix_command_outlasts_the_status_write(server, caplog, outlet, then):
+    """When the function marks an object whose list item cannot be quoted, it should leave the fix command usable until
+    the spec is edited or the object is recreated.
+    """
+
+    async def slowly(entry, context):
+        await asyncio.sleep(20)
+        await mark_invalid(entry, context)
+
+    site = website(waits=["one hour, or two"])
+    server.create(WEBSITES, site)
+    async with Operator(server, report=slowly).running(checks=[checks.duration("spec.waits[*]")]):
+        await asyncio.sleep(30)
+    assert ready(server)["status"] == "False"
+    if then == "edit":
+        edit(server, waits=["5m", "one hour, or two"])
+    elif then == "recreation":
+        server.delete(WEBSITES, "a", namespace="shop")
+        server.create(WEBSITES, site)
+    text = caplog.text if outlet == "log" else server.objects(EVENTS)[0]["message"]
+    tests = [json.loads(one) for one in re.findall(r'\{"op":"test".*?\}', text)]
+    metadata = server.get(WEBSITES, "a", namespace="shop")["metadata"]
+    passes = all(metadata[one["path"].removeprefix("/metadata/")] == one["value"] for one in tests)
+    assert passes == (then == "nothing")
 
 
 async def test_nothing_is_written_without_the_function(server):
