@@ -256,7 +256,8 @@ class Controller[M = KubeObject](Runner):
 
         Use it to tell the object's owner what is wrong, with
         `await context.patch_status({}, Condition("Ready", False, "Invalid", entry.safe_summary))`. Your reconcile
-        function must set the same condition, even before an early return, or the condition stays after the fix.
+        function must set the same condition, even before an early return, or the condition stays after the fix. If your
+        model has a status, give each of its fields a default, or that write keeps a new object quarantined.
 
         The function runs in the leader, through the work queue. It is called at startup, when an object is
         quarantined, and when its problems or its `metadata.generation` change. Changes to valid objects go first.
