@@ -18,6 +18,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_held_key_of_a_child_is_restored_until_its_parent_applies_it,
     test_label_does_not_make_a_users_object_ours,
     test_labelled_namespace_is_ours_only_if_adopted,
+    test_namesake_in_another_namespace_is_no_predecessor,
     test_namesake_of_another_kind_keeps_its_shared_fields,
     test_namespace_of_a_predecessor_is_taken_over,
     test_namespaced_child_of_a_predecessor_is_awaited,

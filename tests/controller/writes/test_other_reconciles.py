@@ -305,6 +305,19 @@ async def test_shared_apply_awaits_the_child_of_a_predecessor(scene: Scene) -> N
     assert (await scene.patch(CONFIG_MAPS, metadata={"finalizers": None}))["data"] == {"a": "1"}
 
 
+async def test_namesake_in_another_namespace_is_no_predecessor(scene: Scene, tenant: str) -> None:
+    """When a shared key is in the child of a namesake in another namespace, the apply should revert a person's edit."""
+    await create_namespace(scene, tenant)
+    other = await Scene(scene.api, scene.parents, tenant).create_parents()
+    await other.apply("a", CONFIG_MAPS, with_data(theirs="1"))
+    body = {"metadata": {"name": "c", "namespace": tenant}, "data": {"key": "a"}}
+    async with scene.reconciling("a") as context:
+        await context.apply(CONFIG_MAPS, body, shared=True)
+        await other.patch(CONFIG_MAPS, data={"key": "edited"})
+        await context.apply(CONFIG_MAPS, body, shared=True)
+    assert (await other.get(CONFIG_MAPS))["data"] == {"theirs": "1", "key": "a"}
+
+
 # ---------------------------------------------------------------------- shared applies
 
 

@@ -236,8 +236,8 @@ async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resourc
     The predecessor had the same name and another uid. The garbage collector is about to delete its dependents.
     """
     controller = controller_of(references_of(obj))
-    if controller is None or _is_never_collected(reconcile, obj):
-        return
+    if controller is None or reconcile.namespace not in {"", obj.namespace}:
+        return  # a cluster-scoped object is never collected, and in another namespace the controller is a namesake
     if await _is_predecessor(reconcile, controller):
         earlier = f"{controller['kind']} {controller['name']}"
         _warn_if_not_collected(reconcile, resource, obj, earlier)
