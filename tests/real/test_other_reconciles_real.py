@@ -11,6 +11,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_apply_can_move_to_another_controller,
     test_child_can_begin_with_a_shared_apply_for_its_parent,
     test_child_keeps_its_content_beside_a_copied_owner,
+    test_child_keeps_the_marker_of_another_operator,
     test_controller_can_withdraw_a_default,
     test_earlier_object_is_marked_once,
     test_earlier_placeholder_is_handed_over,

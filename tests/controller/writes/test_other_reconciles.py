@@ -220,6 +220,16 @@ async def test_orphaned_placeholder_stays_ours(scene: Scene) -> None:
     assert (owners(stored), stored["data"]) == (["a"], {"bundle": "theirs"})
 
 
+@every_cache
+async def test_child_keeps_the_marker_of_another_operator(scene: Scene, cache: Any) -> None:
+    """When a child with only a label has another operator's marker, it should keep it, or the two would fight."""
+    await scene.create(CONFIG_MAPS, metadata={"name": "c", "annotations": {MARKER: "other"}}, data={"a": "theirs"})
+    async with controllers(scene, CONFIG_MAPS, **cache) as (parents, _):
+        await parents.apply("a", CONFIG_MAPS, labelled(inject="1"), adopt=True)
+    stored = await scene.get(CONFIG_MAPS)
+    assert (owners(stored), stored["metadata"]["annotations"]) == (["a"], {MARKER: "other"})
+
+
 async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:
     """When a filled placeholder lacks the marker, the apply should raise until a person has handed the object over."""
     await scene.apply("a", CONFIG_MAPS, labelled(inject="1"), owned=False)
