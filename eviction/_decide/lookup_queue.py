@@ -3,6 +3,9 @@
 A caller usually visits its nodes in a fixed order, so the first nodes would take every turn. A pod that is turned away
 therefore joins a queue, and the other pods let the head of that queue go first. They wait for only one more call,
 because nothing reports that the head has left its caller's list.
+
+A pod that has let another go first holds up nobody until all lookups have to wait again. Otherwise the pods could
+go on waiting for each other long after the API server has recovered.
 """
 
 from __future__ import annotations
@@ -40,18 +43,23 @@ class LookupQueue:
     def must_yield(self, departure: Departure, now: float, *, open_since: float) -> bool:
         """Return whether the pod has to let another go first. Lookups have been allowed since `open_since`."""
         with self._lock:
-            if self._due_head(now) in (None, departure):
+            if self._due_head(now, open_since) in (None, departure):
                 return False
-            yielded_at = self._yielded_at.get(departure, -math.inf)
-            if yielded_at == -math.inf or yielded_at < open_since:
-                yielded_at = self._yielded_at[departure] = max(now, open_since)
-            if round(now - yielded_at, 1) < YIELD_SECONDS:
+            if not self._has_yielded(departure, open_since):
+                self._yielded_at[departure] = max(now, open_since)
+            if round(now - self._yielded_at[departure], 1) < YIELD_SECONDS:
                 return True
             # A whole pass has gone by, so the pods that have not come for their turn lose their places.
-            while (head := self._due_head(now)) is not None and self._yielded_at[head] < yielded_at:
+            while (head := self._due_head(now, open_since)) is not None:
                 del self._yielded_at[head]
             return False
 
-    def _due_head(self, now: float) -> Departure | None:
+    def _has_yielded(self, departure: Departure, open_since: float) -> bool:
+        yielded_at = self._yielded_at.get(departure, -math.inf)
+        return yielded_at > -math.inf and yielded_at >= open_since
+
+    def _due_head(self, now: float, open_since: float) -> Departure | None:
         head = next(iter(self._yielded_at), None)
-        return head if head is not None and head.is_check_due(now) else None
+        if head is None or self._has_yielded(head, open_since):
+            return None
+        return head if head.is_check_due(now) else None

@@ -255,6 +255,21 @@ async def test_pod_that_has_left_the_list_delays_one_lookup_by_a_second(cluster)
     assert cluster.lookup_times == [1, 4, 8, 16]
 
 
+async def test_turns_end_when_lookups_have_recovered(cluster):
+    """When one lookup has failed and the nodes are called on timers, it should soon force each new pod at once again."""
+    cluster.failures.append(status(500))
+    await cluster.passes(cluster.terminating_nodes(2), 1.5)  # The second pod is turned away.
+    waiting, delayed = [], []
+    for number in range(20):
+        await asyncio.sleep(10)
+        cluster.add(f"new{number}-a", gone_at=1e6)
+        for node in [f"new{number}", *waiting]:
+            await cluster.call(node=node, grace_period=0)
+        waiting = [node for node in [f"new{number}", *waiting] if cluster.pods(node)]
+        delayed += waiting
+    assert delayed == ["new0", "new1"]
+
+
 async def test_backoff_of_a_pod_ends_at_five_minutes(cluster):
     """When a pod's lookups keep failing, it should double the time between them up to five minutes."""
     cluster.failures = [status(500)] * 100
