@@ -536,7 +536,7 @@ class Drainer:
             # in time.
             async with asyncio.timeout(deadline.remaining() or None):
                 await run_all(watch.start() for watch in self._watches)
-                if self._next_read_at(reader) <= self._now() + EARLY:
+                if self._next_read_at(reader, volume_wait.limit_seconds or math.inf) <= self._now() + EARLY:
                     return await self._read(reader, deadline, volume_wait)
         return None
 
@@ -648,8 +648,10 @@ class Drainer:
             self._end(drain.state.name)
         return progress
 
-    def _next_read_at(self, reader: NodeReader) -> float:
-        return reader.next_read_at(watches_are_live=self._watches_are_live(), node_count=len(self._drains))
+    def _next_read_at(self, reader: NodeReader, volume_seconds: float = math.inf) -> float:
+        return reader.next_read_at(
+            watches_are_live=self._watches_are_live(), node_count=len(self._drains), volume_seconds=volume_seconds
+        )
 
     def _watches_are_live(self) -> bool:
         return self._pod_watch.is_live and self._node_watch.is_live

@@ -87,12 +87,13 @@ class NodeReader:
 
     # ------------------------------------------------------------------ when to read
 
-    def next_read_at(self, *, watches_are_live: bool, node_count: int) -> float:
+    def next_read_at(self, *, watches_are_live: bool, node_count: int, volume_seconds: float = math.inf) -> float:
         """Return when the next read is due.
 
         Args:
             watches_are_live: Whether the informers of pods and nodes are receiving events.
             node_count: How many nodes the `Drainer` is draining.
+            volume_seconds: The `volume_timeout`, at whose end a read is due.
         """
         state = self.state
         now = _now()
@@ -106,6 +107,7 @@ class NodeReader:
             if self.emptied_at is None or self.detached:
                 return now  # the node looks drained, which a read has to confirm
             due = self._next_poll_at(self.emptied_at, node_count)  # no informer watches the VolumeAttachments
+            due = self._no_later_than(due, self.emptied_at + volume_seconds)
             return self._no_later_than(due, self.volumes_progressed_at + STALLED_SECONDS)
 
         if self._watches_were_live and watches_are_live:
@@ -120,7 +122,7 @@ class NodeReader:
         return min(due, max(map(state.wait_ends_at, leaving), default=math.inf))
 
     def _no_later_than(self, due: float, verdict_at: float) -> float:
-        """Bring a read forward to a time at which the drain may fail, so that it does not fail on outdated data."""
+        """Bring a read forward to a time at which the drain may end, so that it does not end on outdated data."""
         return min(due, verdict_at) if self._read_at + EARLY < verdict_at else due
 
     def _next_poll_at(self, waiting_since: float, node_count: int) -> float:

@@ -172,3 +172,21 @@ async def test_explicit_volume_timeout_is_a_total(server: Simulation, api: Any) 
     detach_one_by_one(server, 30, 5)
     node = (await drain(api, "n0", volume_timeout=120)).nodes["n0"]
     assert (bool(node.volumes), server.elapsed) == (True, pytest.approx(120))
+
+
+async def test_volume_timeout_ends_with_a_read(server: Simulation, api: Any) -> None:
+    """When a volume detaches just before `volume_timeout`, a strict drain should succeed."""
+    server.pod(*server.nodes(1), detaches_after=297)
+    result = await drain(api, "n0", strict=True, volume_timeout=300)
+    assert (str(result), server.attached) == ("n0: drained", {})
+
+
+async def test_new_pod_just_before_the_volume_timeout(server: Simulation, api: Any) -> None:
+    """When no watch shows that the node was uncordoned and got a pod just before `volume_timeout`, it should evict it."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    server.forbid(NODES, "watch")
+    server.forbid(PODS, "watch")
+    server.later(297, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    server.later(298, server.pod, "n0", "late")
+    node = (await drain(api, "n0", volume_timeout=300)).nodes["n0"]
+    assert ("default/late-1" in node.evicted, server.cordoned("n0")) == (True, True)
