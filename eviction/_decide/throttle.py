@@ -365,8 +365,11 @@ class EvictionThrottle:
     ) -> Requeue:
         """Call `evict(key)` unless the key has to wait, record its refusals, and return when to try again.
 
-        A block is logged as a warning on the logger `eviction.drain` when it begins, and when it gets a new cause. If
-        `evict` raises an exception, the key waits for an interval, and the exception propagates.
+        A block is logged as a warning on the logger `eviction.drain` when it begins, and when it gets a new cause.
+
+        A refusal's delay starts when `evict` yields it, or returns it in a list, so it can be over before a slow
+        generator ends. If `evict` raises an exception, the exception propagates. The key then waits for an interval,
+        unless a refusal has already set its delay.
 
         Args:
             key: The key, usually the name of a node.
@@ -402,8 +405,11 @@ class EvictionThrottle:
         """Await `evict(key)` unless the key has to wait, record its refusals, and return when to try again.
 
         This is `attempt` for an asynchronous client, and logs the same warnings. If `evict` raises an exception or the
-        call is cancelled, the key waits, because evictions may have been sent. The generator is then closed, and the
-        refusals that it has yielded still count.
+        call is cancelled, the generator is closed. The key then waits for an interval, because evictions may have been
+        sent, unless a refusal has already set its delay.
+
+        A refusal's delay starts when `evict` yields it. If it is over before the generator ends, another call for the
+        key can run `evict` concurrently. To start the delay at the end, return a list.
 
         Args:
             key: The key, usually the name of a node.

@@ -79,8 +79,9 @@ class NodeResult:
     Attributes:
         node: The key that was passed for the node.
         requeue: When to call `evict_node` for this node again, no later than the deadline. Without a deadline, it is
-            `Requeue.DONE` once each given pod is gone, has finished, or is a replacement that stays. Before
-            a deadline, it is `Requeue.DONE` once no given pod has to leave, and after it if no pod remains.
+            `Requeue.DONE` once each given pod is gone, has finished, or is a replacement that stays. The
+            same holds after a deadline. Before a deadline, it is `Requeue.DONE` only once `pods` has nothing but pods
+            that are never evicted, such as DaemonSet pods. A replacement that stays prevents it until the deadline.
         results: The result for each pod other than a replacement that was not tried, sorted by namespace and name. It
             is empty if the throttle made the node wait, or if the deadline had expired.
         denied: The throttle's response if it made the node wait. After the deadline, it shows whether the throttle
