@@ -8,7 +8,7 @@ import signal
 import sys
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Literal
 from urllib.parse import quote, urlsplit
@@ -71,6 +71,8 @@ class Candidate:
         for pipe in self.pipes:
             pipe.cancel()
         await asyncio.gather(*self.pipes, return_exceptions=True)
+        self.listener.abort_clients()
+        await self.listener.wait_closed()
 
 
 @define(eq=False)
@@ -102,11 +104,16 @@ class Election:
                     writer.write(data)
             writer.close()
 
-        async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             there, back = await asyncio.open_connection(server.hostname, server.port)
-            pipes.update({asyncio.create_task(pipe(reader, back)), asyncio.create_task(pipe(there, writer))})
+            with closing(back):
+                await asyncio.gather(pipe(reader, back), pipe(there, writer))
 
-        listener = await asyncio.start_server(connect, "127.0.0.1", 0)
+        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            pipes.add(task := asyncio.create_task(relay(reader, writer)))
+            task.add_done_callback(lambda _: writer.close())
+
+        listener = await asyncio.start_server(accept, "127.0.0.1", 0)
         port = listener.sockets[0].getsockname()[1]
         config["clusters"][0]["cluster"]["server"] = f"{server.scheme}://{server.hostname}:{port}"
         kubeconfig = self.directory / f"{name}.kubeconfig"
