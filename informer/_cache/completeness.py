@@ -76,7 +76,7 @@ def unreadable_objects(
         sample = _middle(entries)
 
         def is_sample_unchanged() -> bool:
-            quarantined = _state_of(caches, sample.key).quarantined.get(sample.key)
+            quarantined = state_of(caches, sample.key).quarantined.get(sample.key)
             return quarantined is not None and quarantined.withheld.entry is sample
 
         return Gap(f"{len(keys)} objects in scope cannot be read: {_first_keys(keys)}", keys, is_sample_unchanged)
@@ -93,7 +93,7 @@ def unindexed_objects(caches: Caches, states: Sequence[State[Any]], name: str) -
     sample = _middle(keys)
 
     def is_sample_unindexed() -> bool:
-        index = _state_of(caches, sample).indexes.get(name)
+        index = state_of(caches, sample).indexes.get(name)
         return index is not None and sample in index.failed
 
     message = f"the function of index {name!r} failed for {len(keys)} objects: {_first_keys(keys)}"
@@ -122,7 +122,7 @@ def _is_behind(caches: Caches, namespace: str) -> bool:
     return namespace in caches and bool(caches[namespace].why_behind())
 
 
-def _state_of(caches: Caches, key: str) -> State[Any]:
+def state_of(caches: Caches, key: str) -> State[Any]:
     """Return the state that would have a key now, which is empty if its namespace is no longer watched."""
     cache = caches.get("") or caches.get(key.rpartition("/")[0])
     return State() if cache is None else cache.state

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import evolve
 
+from informer._cache.completeness import state_of
 from informer._cache.delta_queue import DeltaQueue
 from informer._cache.duplicate_keys import DuplicateKeyWarning
 from informer._cache.group import CacheGroup
@@ -308,5 +309,4 @@ def _count_merged[T](scopes: Mapping[str, Scope[T]], count: int) -> None:
 
 
 def _is_quarantined[T](caches: Mapping[str, Cache[T]], key: str) -> bool:
-    cache = caches.get("") or caches.get(key.rpartition("/")[0])
-    return cache is not None and key in cache.state.quarantined
+    return key in state_of(caches, key).quarantined

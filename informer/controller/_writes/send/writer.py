@@ -214,7 +214,8 @@ class Writer:
 
 def scope_of(informer: SharedInformer[Any], namespace: str) -> Scope[Any] | None:
     """Return the part of an informer that covers a namespace, or None if the informer does not watch it."""
-    return runtime_of(informer).scopes.get("") or runtime_of(informer).scopes.get(namespace)
+    scopes = runtime_of(informer).scopes
+    return scopes.get("") or scopes.get(namespace)
 
 
 def _is_better(one: KubeObject, other: KubeObject) -> bool:
