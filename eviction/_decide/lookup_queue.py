@@ -4,7 +4,7 @@ A caller usually visits its nodes in a fixed order, so the first nodes would tak
 therefore joins a queue, and the other pods let the head of that queue go first. They wait for only one more call,
 because nothing reports that the head has left its caller's list.
 
-A pod that has let another go first holds up nobody until all lookups have to wait again. Otherwise the pods could
+A pod that has let another go first delays no other pod until all lookups have to wait again. Otherwise the pods could
 go on waiting for each other long after the API server has recovered.
 """
 

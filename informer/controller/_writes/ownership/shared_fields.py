@@ -26,7 +26,7 @@ type _Taken = dict[FieldPath, str]
 
 
 def held_fields(reconcile: ReconcileWriter, obj: KubeObject, manager: str) -> frozenset[FieldPath]:
-    """Return the fields of a contribution that nobody has too, apart from other contributions."""
+    """Return the fields of a contribution that it owns alone, or only together with other contributions."""
     contributors = provenance.contributors(reconcile, obj)
     theirs = {path for entry in entries(obj) if entry.get("manager") not in contributors for path in fields_of(entry)}
     return frozenset(applied_paths(obj, manager) - theirs)

@@ -290,8 +290,8 @@ class History:
         records therefore outlast the quarantine, so that repeating the write counts as a fight.
 
         Args:
-            obj: The state that the run was given.
-            own_version: The resourceVersion of the run's last write to that object, or an empty string.
+            obj: The state that the reconcile was given.
+            own_version: The resourceVersion of the reconcile's last write to that object, or an empty string.
         """
         if not isinstance(obj, QuarantinedObject) or obj.terminating:
             self._own_version = own_version
