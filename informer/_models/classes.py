@@ -7,11 +7,13 @@ generated for the Kubernetes clients, such as `V1Pod`. To support another kind, 
 from __future__ import annotations
 
 import annotationlib
+import builtins
 import dataclasses
 import re
 import sys
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime
 from functools import partial
 from importlib import import_module
@@ -153,13 +155,32 @@ def hint_and_owner(cls: type, name: str, local_classes: Mapping[str, type]) -> t
         try:
             annotations = _annotations(owner)
             if name in annotations:
-                return resolve(annotations[name], _scope(owner, local_classes)), owner
+                scope = _scope(owner, local_classes)
+                if text := _text_with_hidden_type(owner, name, vars(builtins) | scope):
+                    with suppress(NameError):  # the text cannot see the local names of a function
+                        return resolve(text, scope), owner
+                return resolve(annotations[name], scope), owner
         except Exception as error:  # noqa: BLE001 - a hint can be any expression
             raise TypeError(
                 f"the type of {cls.__name__}.{name} cannot be resolved: {error}."
                 " Define or import what it names at the top of the module, and not under TYPE_CHECKING"
             ) from None
     return Any, cls
+
+
+def _text_with_hidden_type(cls: type, name: str, scope: Mapping[str, Any]) -> str | None:
+    """Return the text of an annotation if it names a type that an attribute or a method of its class hides.
+
+    Python looks in the class first, so it evaluates the type in `date: Optional[date] = None` to `Optional[None]`.
+    """
+    code = getattr(cls.__annotate__, "__code__", None)
+    members = {one: vars(cls)[one] for one in getattr(code, "co_names", ()) if one in vars(cls)}
+    hiding = (one for one, member in members.items() if one in _annotations(cls) or hasattr(member, "__get__"))
+    hidden = {one for one in hiding if isinstance(scope.get(one), type)}
+    if not hidden:
+        return None
+    text = annotationlib.get_annotations(cls, format=annotationlib.Format.STRING)[name]
+    return text if hidden.intersection(compile(text, "<annotation>", "eval").co_names) else None
 
 
 def _scope(cls: type, local_classes: Mapping[str, type]) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """Models in a module without `from __future__ import annotations`, whose annotations Python evaluates on demand."""
 
 import dataclasses
-from typing import TYPE_CHECKING, Annotated, ClassVar, NotRequired, TypedDict
+from datetime import date
+from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, NotRequired, Optional, TypedDict
 
 import attrs
 import msgspec
@@ -96,3 +97,77 @@ def test_pydantic_model_with_aliases_is_read():
         parent: Spec | None = None
 
     assert named(Spec, {"sizes": {}, "parent": {"sizes": {"web": "x"}}}) == [("parent.sizes.web", '"x"')]
+
+
+def plain(cls):
+    return cls
+
+
+each_kind = pytest.mark.parametrize(
+    ("decorate", "base"),
+    [(attrs.define, object), (dataclasses.dataclass, object), (plain, msgspec.Struct)],
+    ids=["attrs", "dataclass", "msgspec"],
+)
+
+
+@each_kind
+def test_attribute_may_have_the_name_of_its_type(decorate, base):
+    """When an attribute has the name of a type, it should read that type for it and for the other attributes."""
+
+    @decorate
+    class Window(base):
+        start: date
+        date: Optional[date] = None  # noqa: UP045 - unlike `None | None`, this evaluates without an error
+
+    day = date(2030, 1, 31)
+    assert read(Window, {"start": "2030-01-31", "date": "2030-01-31"}) == Window(day, day)
+    assert named(Window, {"start": "2030-01-31", "date": "x"}) == [("date", '"x"')]
+
+
+@each_kind
+def test_property_may_have_the_name_of_a_type(decorate, base):
+    """When a property has the name of an attribute's type, it should read that type."""
+
+    @decorate
+    class Backup(base):
+        data: bytes
+
+        @property
+        def bytes(self):
+            return len(self.data)
+
+    assert read(Backup, {"data": "aGk="}).bytes == 2
+
+
+@each_kind
+def test_other_names_are_found_beside_an_attribute_named_like_a_type(decorate, base):
+    """When an attribute is named `type`, it should still find local classes, and the class's own constants and aliases."""
+
+    @decorate
+    class Inner(base):
+        size: int
+
+    @decorate
+    class Outer(base):
+        MAX: ClassVar[int] = 5
+        Rule = int | str
+        inner: Inner | Literal["type"]
+        rule: Rule
+        size: Annotated[int, msgspec.Meta(le=MAX)]
+        type: str = ""
+
+    assert named(Outer, {"inner": {"size": 1}, "rule": "a", "size": 6}) == [("size", "6")]
+
+
+def test_attribute_named_like_a_type_may_hold_a_local_class():
+    """When the attribute `list` has no default and is a list of a local class, it should read that class."""
+
+    @attrs.define
+    class Inner:
+        size: int
+
+    @attrs.define
+    class Outer:
+        list: list[Inner]
+
+    assert read(Outer, {"list": [{"size": 1}]}) == Outer([Inner(1)])
