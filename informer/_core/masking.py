@@ -126,5 +126,6 @@ def _mask_whole(text: str, whole: str) -> str:
             text = text[:start] + MASK + text[start + len(whole) :]
         elif truncated and truncated[0] and whole.startswith(truncated[0]):
             text = text[:start] + MASK + text[start + truncated.end() :]
+            start += len(MASK) - 1  # the string may begin with asterisks, and would be found again in the mask
         start += 1
     return text

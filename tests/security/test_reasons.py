@@ -80,6 +80,16 @@ def test_repeated_string_or_part_is_masked(field, value, reason, masked):
     assert shown(reason, {"it": value}, field=field).replace("https://", "") == masked
 
 
+@pytest.mark.parametrize("field", ["it", "port"], ids=["own value", "sibling"])
+@pytest.mark.parametrize("start", ["*...", "**..."])
+def test_string_that_begins_like_a_truncated_mask(field, start):
+    """When a reason has only the beginning of a string that starts with `*...`, masking should come to an end."""
+    value = f"{start} and so on {TOKEN} {URL}"
+    reason = shown(f"cannot use {value[:30]}", {"it": value}, field=field)
+    assert reason.startswith("cannot use ***")
+    assert TOKEN not in reason
+
+
 @pytest.mark.parametrize(
     "content",
     [
