@@ -35,7 +35,7 @@ _READABLE_WORD = re.compile(
     r"""
         [a-z]? (?: [A-Z]*+ [^\W\d_A-Z]{2,}+                     # words, as in `ReadWriteOnce` or `clusterIPs`,
                  | (?=[AEIOU]|.[aeiouy]) [A-Z] [a-z] (?![a-z])  #   where two letters need a vowel, as in `IfNotPresent`
-               )* [A-Z]*+ s?
+               )*+ [A-Z]*+ s?
       | (?:\d++ [ywdhms])* \d++ (?:[KMGTPE]i?)? [A-Za-z]? [a-z]*  # a number with its units: `1d12h30m`, `10240MiB`
       | \d+ T \d+ Z? | P (?:\d+ [YMWD])* (?:T (?:\d+ [HMS])+)?  # ISO 8601
       | v \d+ (?:alpha|beta) \d+

@@ -43,6 +43,11 @@ def test_amount_time_or_short_name_is_quoted(value):
     assert shown(value) == json.dumps(value)
 
 
+def test_long_word_in_a_url_is_judged_in_linear_time():
+    """When a word in a reason's URL can be split into syllables in many ways, masking should not try them all."""
+    assert Problem((), "", f"cannot use https://a.test/{'Aaéé' * 100}1").reason == "cannot use https://a.test/***"
+
+
 @pytest.mark.parametrize("value", HIDDEN)
 def test_any_other_string_is_shown_by_its_length(value):
     """When a string is none of those, a problem and its copies should show only its length."""
