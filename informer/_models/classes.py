@@ -36,7 +36,7 @@ _GENERATED_TYPES = {
     "bytes": str,  # the clients keep the base64 string
     "bytearray": str,
 }
-_CONTAINER_CONVERTERS = (list, tuple, set, frozenset, dict, sorted)
+_CONTAINER_CONVERTERS = (list, tuple, set, frozenset, dict, frozendict, sorted)
 _TAG_ARGUMENT = "tag of the union"  # not an identifier, so it cannot collide with a real argument
 
 

@@ -70,6 +70,7 @@ _MAPS: Mapping[object, type] = {
     collections.abc.Mapping: dict,
     collections.abc.MutableMapping: dict,
     collections.OrderedDict: collections.OrderedDict,
+    frozendict: frozendict,
 }
 _CLASSES_READ_BY_MSGSPEC = (msgspec.inspect.NamedTupleType, msgspec.inspect.StructType, msgspec.inspect.TypedDictType)
 _MAX_ALIAS_DEPTH = 50

@@ -282,14 +282,14 @@ class LeafKeyedMap(Shape):
         entries = self.with_string_keys.read(raw, path, problems)
         if entries is None:
             return None
-        parsed = self.with_string_keys.container(())
+        parsed = {}
         for key, value in entries.items():
             try:
                 parsed[self.leaf.from_json_value(key)] = value
             except ValueError as error:
                 problems.append(self.expected.problem(raw, path, f"the key {key!r} is invalid: {error}"))
                 return None
-        return parsed
+        return self.with_string_keys.container(parsed)
 
 
 @define(eq=False)

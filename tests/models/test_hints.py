@@ -604,3 +604,21 @@ def test_unhashable_annotation_is_supported():
     """
     model = make("attrs", sizes=(list[Annotated[int, {"unit": "GiB"}]], REQUIRED))
     assert read(model, {"sizes": [1]}).sizes == [1]
+
+
+@each_library
+@pytest.mark.parametrize("container", [frozendict, collections.OrderedDict])
+def test_other_maps_follow_the_rules_of_a_dict(library, container):
+    """When a map is a `frozendict` or an `OrderedDict`, it should treat nulls, numbers and times as a dict does."""
+    model = make(library, sizes=(container[str, int], REQUIRED), times=(container[str, datetime] | None, None))
+    sizes = read(model, {"sizes": {"a": 1, "b": None}}).sizes
+    assert (type(sizes), sizes) == (container, {"a": 1})
+    assert read(model, {"sizes": None}).sizes == {}
+    assert named(model, {"sizes": {"a": "5"}}) == [("sizes.a", '"5"')]
+    assert [path for path, _ in named(model, {"sizes": {}, "times": {"a": "2030-01-02T00:00:00"}})] == ["times.a"]
+
+
+def test_frozendict_holds_classes_and_durations():
+    """When a `frozendict` has classes or durations in it, it should read them by Go's rules."""
+    found = read(holder(frozendict[Duration, Box[timedelta]]), {"it": {"1s": {"it": "10m"}}}).it
+    assert (type(found), found) == (frozendict, {timedelta(seconds=1): Box(timedelta(minutes=10))})

@@ -152,3 +152,13 @@ async def test_client_class(server):
         server, spec, {"unschedulable": True, "x": 1}, lambda spec: setattr(spec, "unschedulable", None)
     )
     assert stored == {"x": 1}
+
+
+@each_library
+async def test_frozendict_gets_another_entry(server, library):
+    """When an entry is added to a `frozendict` of instances, the others should keep their undeclared fields."""
+    item = item_class(library)
+    cls = make(library, parts=(frozendict[str, item], REQUIRED))
+    stored = {"a": {"name": "a", "args": ["-v"]}}
+    spec = await edited(server, cls, {"parts": stored}, lambda spec: replaced(spec, parts=spec.parts | {"b": item()}))
+    assert spec["parts"] == stored | {"b": {"name": "", "port": 80}}

@@ -34,6 +34,7 @@ _SCALARS: Mapping[str, type] = {
 }
 _CLASSES = {"model", "dataclass", "typed-dict"}
 _ARRAYS = {"list", "set", "frozenset", "tuple", "generator", "deque"}
+_MAPS = {"dict", "frozendict", "ordered-dict", "counter"}
 _VALIDATORS_OF_INPUT = {"function-before", "function-wrap", "function-plain"}
 _CONTENT_KEYS = {"json-or-python": "json_schema", "lax-or-strict": "lax_schema"}  # other wrappers use "schema"
 # For the types to which pydantic coerces other values, such as "5" to an int: the JSON types that need no coercion.
@@ -159,7 +160,7 @@ class NodeTree:
             node.uncoerced_types = _uncoerced_types(schemas)
         if kinds & _ARRAYS:
             node.empty = b"[]"
-        elif "dict" in kinds:
+        elif kinds & _MAPS:
             node.empty = b"{}"
 
         classes = [branch for branch in branches if branch.schema["type"] in _CLASSES]
@@ -172,7 +173,7 @@ class NodeTree:
         return node
 
     def _key_time_rule(self, branches: Sequence[_Branch]) -> times.TimeRule | None:
-        keys = [_Branch(one.get("keys_schema", _ANY), config) for one, config in branches if one["type"] == "dict"]
+        keys = [_Branch(one.get("keys_schema", _ANY), config) for one, config in branches if one["type"] in _MAPS]
         return self._node(keys).time_rule if keys else None
 
     def _branches(self, schema: Schema, config: Any, node: Node, ancestors: frozenset[int]) -> Iterator[_Branch]:
@@ -310,7 +311,7 @@ def _null_equals_default(field: PydanticField, value: Node) -> bool:
 def _item_schemas(schema: Schema) -> Sequence[Schema]:
     """Return the schemas that an item of a collection can have. The list is empty for other types."""
     kind = schema["type"]
-    if kind == "dict":
+    if kind in _MAPS:
         return [schema.get("values_schema", _ANY)]
     if schema is _BY_POSITION:
         return [_BY_POSITION]
@@ -330,7 +331,7 @@ def _expected(schema: Schema) -> Expected:
     kind = schema["type"]
     if own_type := _own_type(schema):
         return of_hint(own_type)
-    if kind in _CLASSES or kind == "dict":
+    if kind in _CLASSES or kind in _MAPS:
         return OBJECT
     if kind in _ARRAYS:
         return LIST
