@@ -16,13 +16,13 @@ import json
 import re
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
-from urllib.parse import quote
+from urllib.parse import quote, quote_plus
 
 from informer._core.quoting import MASK, may_quote, random_words
 
 MIN_CHARACTERS = 4  # a shorter string would match a part of almost any reason
 MIN_PHRASE_CHARACTERS = 10  # a shorter phrase, such as "the port", is a coincidence
-_MAX_URL_CHARACTERS = 500  # more than a reason shows
+_MAX_URL_CHARACTERS = 1000  # more than a reason shows
 
 FROM_THE_PROGRAM = re.compile(
     r"""((?:match(?:ing)? (?:pattern|regex)) (?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|\(raised at \S+:\d+\))"""
@@ -52,7 +52,7 @@ class HiddenStrings:
 
     def __init__(self, texts: Iterable[str], shown: Container[str] = ()) -> None:
         self._shown = shown
-        spellings = {spelling for text in texts if text not in shown for spelling in _spellings(text)}
+        spellings = {spelling.lower() for text in texts if text not in shown for spelling in spellings_of(text)}
         lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
         self._wholes = spellings | lines
         self._all = "\n".join(spellings)
@@ -99,16 +99,18 @@ def pieces(reason: str) -> Iterator[tuple[str, tuple[int, int]]]:
                 yield part, word.span()
 
 
-def _spellings(text: str) -> set[str]:
-    """Return how a reason may spell a string, in lower case: as it is, as a repr, as JSON, in a URL, or decoded from base64."""
-    texts = [text]
+def spellings_of(text: str) -> set[str]:
+    """Return how a reason may spell a string: as it is, as a repr, as JSON, in a URL, or decoded from base64."""
+    contents = [(text, text.encode(errors="replace"))]
     with suppress(ValueError):
-        texts.append(base64.b64decode(text, validate=True).decode())
-    forms = {quote(text[:_MAX_URL_CHARACTERS], safe="", errors="replace")}
-    for one in texts:
-        forms |= {one, repr(one)[1:-1], json.dumps(one)[1:-1], repr(one.encode(errors="replace"))[2:-1]}
+        decoded = base64.b64decode(text, validate=True)
+        contents.append((decoded.decode(errors="replace"), decoded))
+    in_url = text[:_MAX_URL_CHARACTERS].encode(errors="replace")
+    forms = {quote(in_url), quote(in_url, safe=""), quote_plus(in_url)}
+    for string, data in contents:
+        forms |= {string, repr(string)[1:-1], json.dumps(string)[1:-1], repr(data)[2:-1]}
     # `excerpt` escapes as JSON does, except for quotes and backslashes.
-    return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\").lower() for form in forms}
+    return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\") for form in forms}
 
 
 def _is_distinctive(text: str) -> bool:

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import base64
-import json
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
 from functools import cache
 from itertools import pairwise
 from typing import Any
-from urllib.parse import quote, quote_plus
 
-from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, excerpt, masked_path
+from informer._core.masking import MIN_CHARACTERS, spellings_of
+from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, masked_path
 from informer._core.quoting import MASK
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
-_MAX_CHARACTERS = 1000  # more than a reason shows
-_MIN_CHARACTERS = 4  # a shorter secret would match a part of almost any reason
-_LENGTHS = range(_MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
+_LENGTHS = range(MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
 _QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 
@@ -35,8 +30,9 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
     spellings = set()
     for path, value in secrets:
         paths.add(masked_path(path))
-        for text in _strings(value):
-            spellings.update(_spellings(text.strip()))
+        for text in map(str.strip, _strings(value)):
+            if len(text) >= MIN_CHARACTERS:
+                spellings.update(spellings_of(text))
     search = _Search(spellings)
 
     def hidden(problem: Problem) -> Problem:
@@ -73,8 +69,8 @@ class _Search:
 
     def _ends_a_secret(self, after: str) -> bool:
         after = after.partition("...")[0]  # it may have been cut short
-        start = after[:_MIN_CHARACTERS]
-        return len(start) == _MIN_CHARACTERS and any(
+        start = after[:MIN_CHARACTERS]
+        return len(start) == MIN_CHARACTERS and any(
             after in secret or after.startswith(secret[secret.rfind(start) :]) for secret in self._containing(start)
         )
 
@@ -85,22 +81,6 @@ def _strings(value: Any) -> Iterator[str]:
             yield from _strings(inner)
     elif value is not None and not isinstance(value, bool):
         yield str(value)
-
-
-def _spellings(secret: str) -> set[str]:
-    """Return how a secret appears in a reason: as it is, as a repr, as JSON or in a URL, also if decoded from base64."""
-    if len(secret) < _MIN_CHARACTERS:
-        return set()
-    texts = [secret]
-    shown = secret[:_MAX_CHARACTERS].encode(errors="replace")
-    forms = [quote(shown), quote(shown, safe=""), quote_plus(shown)]
-    with suppress(ValueError):
-        decoded = base64.b64decode(secret, validate=True)
-        texts.append(decoded.decode(errors="replace"))
-        forms.append(repr(decoded)[2:-1])
-    for text in texts:
-        forms += [text, repr(text)[1:-1], json.dumps(text)[1:-1]]
-    return {excerpt(form, _MAX_CHARACTERS) for form in forms}
 
 
 def _substrings(reason: str) -> Iterator[str]:

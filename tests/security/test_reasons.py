@@ -70,6 +70,8 @@ def encoded(text):
             "in line 2:\\n  ... ***\\n ^",
         ),
         ("p@ss word!", "cannot use p%40ss%20word%21", "cannot use ***"),
+        ("p@ss word!", "cannot use p%40ss+word%21", "cannot use ***"),
+        ("p@ss/word!", "cannot use p%40ss/word%21", "cannot use ***"),
         (encoded(URL), f"cannot reach {URL}", "cannot reach ***"),
         (encoded("me:p@$$w0rd!"), "cannot use b'p@$$w0rd!'", "cannot use b'***'"),
     ],
