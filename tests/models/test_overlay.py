@@ -162,3 +162,15 @@ async def test_frozendict_gets_another_entry(server, library):
     stored = {"a": {"name": "a", "args": ["-v"]}}
     spec = await edited(server, cls, {"parts": stored}, lambda spec: replaced(spec, parts=spec.parts | {"b": item()}))
     assert spec["parts"] == stored | {"b": {"name": "", "port": 80}}
+
+
+async def test_deleted_attribute_of_a_clients_class_is_removed(server):
+    """When an edit deletes an attribute of the official client's class with `del`, it should remove that field."""
+    client = pytest.importorskip("kubernetes.client")
+    stored = {"nodeName": "n", "hostname": "h", "containers": [{"name": "main", "image": "web", "args": ["-v"]}]}
+
+    def change(spec):
+        del spec.hostname, spec.containers[0].args
+
+    expected = {"nodeName": "n", "containers": [{"name": "main", "image": "web"}]}
+    assert await edited(server, client.V1PodSpec, stored, change) == expected

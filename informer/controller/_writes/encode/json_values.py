@@ -290,7 +290,7 @@ class JsonEncoder:
 def _client_object(value: Any) -> EncodedInstance:
     """Encode an instance of a generated client class, such as `V1Pod`. Those use None for a field that is not set."""
     cls = type(value)
-    declared = {cls.attribute_map[name]: getattr(value, name) for name in cls.openapi_types}
+    declared = {cls.attribute_map[name]: getattr(value, name, None) for name in cls.openapi_types}
     encoded = EncodedInstance(value, {key: field for key, field in declared.items() if field is not None})
     encoded.left_out = declared.keys() - encoded.keys()
     return encoded
