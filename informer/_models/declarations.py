@@ -10,7 +10,7 @@ from __future__ import annotations
 import typing
 from collections import abc
 from collections.abc import Iterator
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Annotated, Any, Literal, TypeAliasType, get_args, get_origin
 
 import msgspec
@@ -143,6 +143,6 @@ def converts_nothing(hint: Any) -> bool:
         return converts_nothing(arguments[0])
     if origin in _JSON_MAPS and arguments and arguments[0] in (int, float):
         return False  # the keys of a JSON object are strings
-    if origin in (typing.Union, UnionType, *_JSON_LISTS, *_JSON_MAPS):
+    if origin in (typing.Union, *_JSON_LISTS, *_JSON_MAPS):
         return all(map(converts_nothing, arguments))
     return origin is Literal or origin in _JSON_TYPES

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import collections.abc
 import sys
-import types
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
@@ -158,7 +157,7 @@ class ShapeBuilder:
             added = filter(declarations.is_msgspec_constraint, arguments)
             return self._of(arguments[0], site, (*constraints, *added))
 
-        if origin in {Union, types.UnionType}:
+        if origin is Union:
             return self._union(arguments, site, constraints)
         # attrs and dataclasses have no format of their own for a timedelta, so Go's applies.
         is_go_duration = hint is timedelta and not site.in_struct

@@ -315,9 +315,8 @@ def _item_schemas(schema: Schema) -> Sequence[Schema]:
         return [schema.get("values_schema", _ANY)]
     if schema is _BY_POSITION:
         return [_BY_POSITION]
-    if kind in {"call", "named-tuple"}:  # a NamedTuple, in older and newer releases of pydantic
-        fields = schema.get("fields") or schema.get("arguments_schema", {}).get("arguments_schema", ())
-        return [*(field["schema"] for field in fields), _BY_POSITION]
+    if kind == "named-tuple":
+        return [*(field["schema"] for field in schema["fields"]), _BY_POSITION]
     if kind not in _ARRAYS:
         return []
     items = schema.get("items_schema", _ANY)

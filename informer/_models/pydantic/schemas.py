@@ -58,8 +58,7 @@ def is_dataclass(cls: object) -> bool:
 def adapter(cls: Any) -> Any:
     """Return pydantic's `TypeAdapter` for a class."""
     type_adapter = import_module("pydantic").TypeAdapter(cls)
-    if hasattr(type_adapter, "rebuild"):  # since pydantic 2.10
-        type_adapter.rebuild(raise_errors=False)  # with `defer_build=True`, the core schema is still a placeholder
+    type_adapter.rebuild(raise_errors=False)  # with `defer_build=True`, the core schema is still a placeholder
     return type_adapter
 
 
@@ -122,7 +121,7 @@ def _read_at(name: str, field: Schema, config: Mapping[str, Any]) -> list[Path]:
         paths = [tuple(choice) for choice in alias]
     else:  # AliasPath
         paths = [tuple(alias)]
-    if config.get("validate_by_name") or config.get("populate_by_name"):  # the setting's name since and before 2.11
+    if config.get("validate_by_name"):
         paths.append((name,))
     return [*dict.fromkeys(paths)]
 
