@@ -17,6 +17,7 @@ from informer._codec import fields
 from informer._codec.fields import Found, Steps
 from informer._codec.raw_json import DECODE_ERRORS
 from informer._core.problems import Path
+from informer._core.quoting import may_quote_key
 from informer._core.structural_schema import Schema
 from informer._diagnosis import conventions
 from informer._diagnosis.clues import Clues
@@ -289,12 +290,15 @@ class Suspects:
         return steps, Trail.EXACT if maps and whole and not declared else Trail.LOOSE
 
     def _general(self, path: Path, keys: Sequence[int]) -> Steps:
-        """Replace list indexes, the keys of maps that the schema declares, and the positions `keys` with `[*]`."""
+        """Replace list indexes, the keys of maps that the schema declares, and the positions `keys` with `[*]`.
+
+        The result is printed, so a key that may not be quoted, such as a URL, is replaced too.
+        """
         steps: list[str | None] = []
         schema = self.schema
         for number, part in enumerate(path):
             in_map = isinstance(schema.get("additionalProperties"), Mapping)
-            steps.append(None if isinstance(part, int) or in_map or number in keys else part)
+            steps.append(None if isinstance(part, int) or in_map or number in keys or not may_quote_key(part) else part)
             schema = schema_at(schema, [part])
         return tuple(steps)
 

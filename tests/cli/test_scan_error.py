@@ -594,3 +594,12 @@ async def test_repeated_check_keeps_the_selector(server: FakeApiServer, cli: Cli
     (command,) = [line for line in found.out.splitlines() if line.startswith("  kube-informer scan")]
     again = await cli(*shlex.split(command)[1:], "-o", "json")
     assert fields(again.json["bad"]) == ["a spec.nodeDrainTimeout"]
+
+
+@pytest.mark.parametrize("output", [(), ("-o", "json")], ids=str)
+async def test_printed_check_quotes_no_hidden_key(server: FakeApiServer, cli: Cli, output: tuple[str, ...]) -> None:
+    """When the invalid value is under a key that is a URL, the search should print a check with `[*]` in its place."""
+    create(server, "bad", {"hooks": {"https://a.test/hunter": {"timeout": "1w"}}})
+    found = await cli("scan", "--error", LIST + WEEK, *output)
+    assert "duration:spec.hooks[*].timeout" in found.out
+    assert "hunter" not in found.out + found.err
