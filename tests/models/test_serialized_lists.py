@@ -230,6 +230,17 @@ def test_serializer_is_not_called_for_each_item(serializer):
     assert len(calls) <= 3
 
 
+def test_sorted_items_without_their_nulls_are_not_written_one_by_one():
+    """When an apply omits the None in each item of a sorted list, it should call the serializer only a few times."""
+    calls = []
+    item = make("pydantic", "Item", host=(str, REQUIRED), note=(str | None, None))
+    counted = pydantic.PlainSerializer(lambda items: calls.append(items) or by_host(items))
+    cls = make("pydantic", items=(Annotated[list[item], counted], REQUIRED))
+    written = dump(cls(items=[item(host=f"h{n}") for n in range(100)]), exclude_none=True, is_read=False)["items"]
+    assert [one.instance.host for one in written] == [one["host"] for one in written]
+    assert len(calls) <= 3
+
+
 def test_nested_dataclass_may_rely_on_its_parents_config():
     """When a dataclass has a type that only its parent model allows, it should be written without a schema of its own."""
 

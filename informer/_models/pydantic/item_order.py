@@ -27,8 +27,9 @@ def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[
     own, target = _as_json(items), _as_json(written)
     if target is None or own == target or _keeps_the_order(items, written, write):
         return by_position
-    is_only_reordered = own is not None and Counter(map(canonical_json, own)) == Counter(map(canonical_json, target))
-    forms = own if is_only_reordered else _as_json([_form(item, write) for item in items])
+    forms = own if _has_same_items(own, target) else _as_json(items, exclude_none=True)
+    if not _has_same_items(forms, target):
+        forms = _as_json([_form(item, write) for item in items])
     if forms is None:
         return by_position
     pairs = pair_items(target, forms)
@@ -78,13 +79,17 @@ def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[Any
     return [[{key: item[key] for key in item.keys() - rewritten} for item in items] for items in (one, other)]
 
 
+def _has_same_items(one: list[Any] | None, other: list[Any]) -> bool:
+    return one is not None and Counter(map(canonical_json, one)) == Counter(map(canonical_json, other))
+
+
 def _has_only_scalars(written: list[Any]) -> bool:
     return not any(isinstance(one, dict | list) for one in written)
 
 
-def _as_json(items: Sequence[Any]) -> list[Any] | None:
+def _as_json(items: Sequence[Any], *, exclude_none: bool = False) -> list[Any] | None:
     """Return some items as JSON values, or None if only the list's serializer can write them."""
     with suppress(Exception):
         convert = import_module("pydantic_core").to_jsonable_python
-        return [*convert(items, by_alias=True, bytes_mode="hex", fallback=str)]
+        return [*convert(items, by_alias=True, exclude_none=exclude_none, bytes_mode="hex", fallback=str)]
     return None
