@@ -38,6 +38,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_two_controllers_keep_their_fields_of_the_reconciled_object,
     test_two_controllers_keep_their_finalizers,
     test_two_controllers_keep_their_labels,
+    test_two_operators_agree_on_the_marker,
     test_two_reconciles_can_apply_the_same_body,
     test_unowned_object_keeps_its_content,
 )

@@ -8,13 +8,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from functools import partial
 from typing import Any
 from unittest import mock
 
 import pytest
 import pytest_asyncio
+from prometheus_client import CollectorRegistry
 
-from informer import KubeObject, Resource
+from informer import InformerOptions, KubeObject, Resource
 from informer._client.http import single_request
 from informer.controller import Context, Manager, RetryError
 from informer.resources import NAMESPACES
@@ -228,6 +230,27 @@ async def test_child_keeps_the_marker_of_another_operator(scene: Scene, cache: A
         await parents.apply("a", CONFIG_MAPS, labelled(inject="1"), adopt=True)
     stored = await scene.get(CONFIG_MAPS)
     assert (owners(stored), stored["metadata"]["annotations"]) == (["a"], {MARKER: "other"})
+
+
+@every_cache
+@pytest.mark.parametrize("first_adopts", [True, False])
+async def test_two_operators_agree_on_the_marker(scene: Scene, cache: Any, first_adopts: bool) -> None:
+    """When two operators apply to one object of a kind that they reconcile, it should change only in their first applies."""
+    async with AsyncExitStack() as stack:
+        applies = []
+        for name, body, adopt in (("one", with_data(a="1"), first_adopts), ("two", labelled(two="1"), True)):
+            settings = InformerOptions(registry=CollectorRegistry())
+            manager = Manager(
+                name, api=scene.api, leader_election=False, port=None, handle_signals=False, options=settings
+            )
+            await manager.start()
+            stack.push_async_callback(manager.stop)
+            parents = Stepped(manager, scene, scene.parents, "parents")
+            Stepped(manager, scene, CONFIG_MAPS, "maps", **cache)
+            applies.append(partial(parents.apply, "a", CONFIG_MAPS, body, owned=False, adopt=adopt))
+        versions = [(await apply()).resource_version for apply in applies * 3]
+        assert len(set(versions)) == 2
+        await parents.run("a", lambda context: context.delete(CONFIG_MAPS, "c"))  # the common marker is evidence too
 
 
 async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:

@@ -39,8 +39,13 @@ def applied_body(
         del metadata["ownerReferences"]
     body = {**spec.body, "metadata": metadata}
     would_leave_no_trace = spec.mode.claims_object and not owners and sets_no_field(body)
-    if would_leave_no_trace or _needs_marker(reconcile, spec, base) or _marks_reconciled_kind(reconcile, spec, base):
+    if would_leave_no_trace or _needs_marker(reconcile, spec, base):
         metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
+    elif _marks_reconciled_kind(reconcile, spec, base):
+        # Keep the value of another operator, which would restore it after each of our applies. Both then own the marker.
+        stored = base.metadata.annotations.get(MARKER_ANNOTATION) if base else None
+        value = stored or reconcile.writer.name
+        metadata["annotations"] = {MARKER_ANNOTATION: value, **(metadata.get("annotations") or {})}
     return body
 
 
@@ -100,16 +105,11 @@ def _marks_reconciled_kind(reconcile: ReconcileWriter, spec: ApplySpec, base: Ba
         return False
     if spec.mode is OwnershipMode.CONTROLLER:
         # Once it is orphaned, a child without content would look like a user's object that we have labelled.
-        return spec.is_part and not _has_marker_of_other_operator(reconcile, base)
+        return spec.is_part
     own = reconcile.reconciled
     if own and object_id(own.resource, reconcile.key) == object_id(spec.resource, spec.key):  # in any API version
         return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
     return not spec.is_name_only
-
-
-def _has_marker_of_other_operator(reconcile: ReconcileWriter, base: Base | None) -> bool:
-    """Return whether the marker names another operator, which would restore it after each of our applies."""
-    return base is not None and base.metadata.annotations.get(MARKER_ANNOTATION) not in {None, reconcile.writer.name}
 
 
 def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
