@@ -25,6 +25,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_namespaced_child_of_a_predecessor_is_awaited,
     test_new_value_replaces_an_edit_of_a_held_key,
     test_object_can_pass_to_another_selector,
+    test_object_with_an_unreconciled_controller_is_no_child,
     test_one_controller_can_change_its_labels,
     test_orphaned_placeholder_stays_ours,
     test_own_list_can_become_shared,

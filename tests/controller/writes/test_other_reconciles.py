@@ -381,6 +381,17 @@ async def test_shared_apply_keeps_the_fields_of_another_parents_child(scene: Sce
     assert (stored["data"], owners(stored)) == ({"a": "1", "b": "2"}, ["b"])
 
 
+async def test_object_with_an_unreconciled_controller_is_no_child(scene: Scene) -> None:
+    """When the operator's own object has a controller that it does not reconcile, a shared apply should revert an edit."""
+    anchor = reference(await scene.create(ACCOUNTS, "operator"), controller=True)
+    index = with_data(header="1") | {"metadata": {"name": "c", "ownerReferences": [anchor]}}
+    await scene.apply("a", CONFIG_MAPS, index)
+    await scene.apply("a", CONFIG_MAPS, with_data(key="a"), shared=True)
+    await scene.patch(CONFIG_MAPS, data={"key": "edited"})
+    await scene.apply("a", CONFIG_MAPS, with_data(key="a"), shared=True)
+    assert (await scene.get(CONFIG_MAPS))["data"] == {"header": "1", "key": "a"}
+
+
 async def test_held_key_of_a_child_is_restored_until_its_parent_applies_it(scene: Scene) -> None:
     """When a shared key in another parent's child is changed, it should revert a person's edit, but not the parent's."""
     await scene.apply("b", CONFIG_MAPS, with_data(b="1"))

@@ -39,11 +39,16 @@ def require_takeable(
     before: KubeObject,
     after: KubeObject,
     once_held: Set[FieldPath],
+    *,
+    has_other_parent: bool,
 ) -> None:
-    """Raise ValueError unless the table permits an apply that turns `before` into `after`."""
+    """Raise ValueError unless the table permits an apply that turns `before` into `after`.
+
+    `has_other_parent` says whether the object's controller is another object of a kind that the `Manager` reconciles.
+    """
     taken = _taken_fields(before, after, manager)
     held = held_fields(reconcile, before, manager) | once_held
-    if provenance.is_other_parents_child(reconcile, before):
+    if has_other_parent and provenance.is_other_parents_child(reconcile, before):
         held -= applied_paths(before, reconcile.writer.name)  # the parent would take these back
         _require_held(resource, before, taken, held, "is the child of another object")
     elif not provenance.is_own(reconcile, resource, before):

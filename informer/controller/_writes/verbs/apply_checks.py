@@ -107,4 +107,7 @@ async def require_takeable(
     if result:  # otherwise the object is gone, which the apply itself will report
         stored = await atomic_values.with_managers(reconcile, spec.resource, attempt.comparable_base)
         once_held = last.held if last and last.uid == stored.uid else frozenset()
-        shared_fields.require_takeable(reconcile, spec.resource, spec.manager, stored, result, once_held)
+        has_other_parent = await adoption.other_parent(reconcile, stored, ()) is not None
+        shared_fields.require_takeable(
+            reconcile, spec.resource, spec.manager, stored, result, once_held, has_other_parent=has_other_parent
+        )
