@@ -29,6 +29,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_one_controller_can_change_its_labels,
     test_orphaned_placeholder_stays_ours,
     test_own_list_can_become_shared,
+    test_parent_that_loses_the_race_for_a_common_value_needs_no_force,
     test_shared_apply_awaits_the_child_of_a_predecessor,
     test_shared_apply_keeps_a_child_that_is_adopted_meanwhile,
     test_shared_apply_keeps_a_value_that_was_patched,

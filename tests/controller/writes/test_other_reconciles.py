@@ -440,6 +440,23 @@ async def test_all_parents_can_change_a_common_value(scene: Scene, is_child: boo
     assert (await scene.get(CONFIG_MAPS))["data"] == {"x": "1", "version": "3"}
 
 
+async def test_parent_that_loses_the_race_for_a_common_value_needs_no_force(scene: Scene) -> None:
+    """When another parent is the first to change a common value, it should not wait for the object to stop changing."""
+    await scene.create(CONFIG_MAPS, data={"theirs": "1"})
+    for parent in "ab":
+        await scene.apply(parent, CONFIG_MAPS, with_data(version="1"), shared=True)
+    win = partial(scene.apply, "b", CONFIG_MAPS, with_data(version="2"), shared=True)
+    touch = partial(scene.touch, CONFIG_MAPS)
+    async with scene.reconciling("a", CONFIG_MAPS) as context:
+        with scene.before_writes(touch, win, touch):
+            with mock.patch.object(single_request, "request", wraps=single_request.request) as sent:
+                result = await context.apply(CONFIG_MAPS, with_data(version="2"), shared=True)
+    queries = [call.kwargs["query"] for call in sent.call_args_list if call.args[1] == "PATCH"]
+    writes = [query for query in queries if "dryRun" not in query and query["fieldManager"].endswith("/a")]
+    assert [query["force"] for query in writes] == ["false", "true", "false"]
+    assert result["data"] == {"theirs": "1", "version": "2"}
+
+
 async def test_shared_apply_keeps_a_value_without_a_manager(scene: Scene) -> None:
     """When a user's object has no `managedFields`, a shared apply should raise until a person hands the object over."""
     await scene.create(CONFIG_MAPS, data={"key": "theirs"})

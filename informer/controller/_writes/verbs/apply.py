@@ -286,6 +286,9 @@ class Apply(Verb):
             self._has_met_field_conflict = True
         elif _state_of(live) == _state_of(attempt.comparable_base):
             raise error  # the base was not stale, so the conflict has another cause, such as a ResourceQuota update
+        elif self._force is Force.AFTER_DRY_RUN and not self._is_only_contributor(live):
+            # Another parent may have changed the common value first. Without force, we need no precondition.
+            self._has_met_field_conflict = False
         return live
 
     async def undo(self) -> None:
