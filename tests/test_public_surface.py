@@ -42,7 +42,7 @@ def test_type_hints_of_generic_classes_can_be_evaluated():
 
     With `from __future__ import annotations`, a method's annotations cannot see the type parameters of its class.
     """
-    classes = [one for _, one, _ in reference() if isinstance(one, type) and one.__type_params__]
+    classes = [one for _, one, _ in reference() if isinstance(one, type) and getattr(one, "__parameters__", ())]
     assert len(classes) > 10
     for cls in classes:
         typing.get_type_hints(cls)

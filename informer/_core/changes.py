@@ -7,12 +7,17 @@ values, such as a `KubeObject`.
 
 from __future__ import annotations
 
+from typing import Generic, TypeVar
+
 from msgspec import Struct
 
 from informer._core.quarantined import QuarantinedObject
 
+# With a type parameter, Pyright would infer that these classes are invariant, although they are frozen.
+T_co = TypeVar("T_co", covariant=True)
 
-class Added[T](Struct, frozen=True):
+
+class Added(Struct, Generic[T_co], frozen=True):  # noqa: UP046
     """An object is new to this handler, or has recovered from quarantine.
 
     Attributes:
@@ -21,11 +26,11 @@ class Added[T](Struct, frozen=True):
             the handler was added.
     """
 
-    object: T
+    object: T_co
     initial: bool
 
 
-class Updated[T](Struct, frozen=True):
+class Updated(Struct, Generic[T_co], frozen=True):  # noqa: UP046
     """An object has changed, or is delivered again by a periodic resync.
 
     Attributes:
@@ -35,12 +40,12 @@ class Updated[T](Struct, frozen=True):
             and `old` is `new`.
     """
 
-    old: T
-    new: T
+    old: T_co
+    new: T_co
     resync: bool
 
 
-class Removed[T](Struct, frozen=True):
+class Removed(Struct, Generic[T_co], frozen=True):  # noqa: UP046
     """An object was deleted, or no longer matches the informer's selectors.
 
     Attributes:
@@ -50,11 +55,11 @@ class Removed[T](Struct, frozen=True):
             handlers easily overlook.
     """
 
-    object: T
+    object: T_co
     final_state_unknown: bool
 
 
-class Quarantined[T](Struct, frozen=True):
+class Quarantined(Struct, Generic[T_co], frozen=True):  # noqa: UP046
     """An object still exists but is invalid, so it stays out of the cache until it is fixed.
 
     Attributes:
@@ -62,7 +67,7 @@ class Quarantined[T](Struct, frozen=True):
         entry: The object's identity, problems and fix commands.
     """
 
-    old: T | None
+    old: T_co | None
     entry: QuarantinedObject
 
 

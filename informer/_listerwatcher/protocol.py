@@ -19,7 +19,7 @@ from informer._core.resource import Resource
 from informer._core.seconds import as_seconds, total_seconds
 from informer._listerwatcher import timeouts
 
-# With a type parameter, mypy would infer that an attrs class is invariant, although it is frozen.
+# With a type parameter, mypy or Pyright would infer that these classes are invariant, although they are frozen.
 T_co = TypeVar("T_co", covariant=True)
 
 
@@ -27,7 +27,7 @@ NOT_IN_A_CLUSTER = "the object is not in a cluster; correct it at its source"
 """The `Problem.no_command` for the objects of a source whose `suggest_kubectl` is False."""
 
 
-class Item[T](Struct, gc=False, frozen=True):
+class Item(Struct, Generic[T_co], gc=False, frozen=True):  # noqa: UP046
     """A valid object from a list or a watch, together with its identity.
 
     Attributes:
@@ -44,7 +44,7 @@ class Item[T](Struct, gc=False, frozen=True):
     uid: str
     resource_version: str
     labels: Mapping[str, str]
-    object: T
+    object: T_co
     _digest: int = 0
 
     def __repr__(self) -> str:

@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from informer import Added, Change, KubeObject, Quarantined, Removed, Updated
+from informer import Added, Change, Deleted, Item, KubeObject, Page, Quarantined, Removed, Updated
 from tests.support import bad, obj
 
 OLD, NEW = obj("a", 1), obj("a", 2)
@@ -57,3 +57,12 @@ def test_change_is_an_immutable_value(change: Change[KubeObject]):
     assert repr(change).startswith(f"{type(change).__name__}({type(change).__match_args__[0]}=")
     with pytest.raises(AttributeError):
         setattr(change, type(change).__match_args__[0], None)
+
+
+@pytest.mark.parametrize("cls", [Added, Updated, Removed, Quarantined, Item, Deleted, Page])
+def test_frozen_generic_class_declares_its_covariance(cls):
+    """When a frozen class carries an object, it should declare that it is covariant, because mypy or Pyright would infer
+    that it is not, and reject a handler of `Change[object]`.
+    """
+    (parameter,) = cls.__parameters__
+    assert parameter.__covariant__
