@@ -31,7 +31,7 @@ class Body:
     """Reads the body of a list response in chunks.
 
     Args:
-        response: The response from `transport.get`.
+        response: The response from `streaming.get`.
         what: A description of the request, for error messages.
         seconds: The total time that the server may take. Time that the caller spends between reads does not count.
         since: The event loop's time at which the request was sent.
