@@ -22,6 +22,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, Literal
+from weakref import WeakSet
 
 from attrs import define, field, frozen
 
@@ -221,6 +222,7 @@ class Departures:
         self.has_logged_forbidden_lookup = False
         self.no_lookups_until = -math.inf
         self.lookup_queue = LookupQueue()
+        self.failed_lookups: WeakSet[Departure] = WeakSet()  # since the last lookup that was answered
         self.lookup_overload: Refusal | None = None  # the latest one
 
     def is_leaving(self, pod: PodRef, now: float) -> bool:

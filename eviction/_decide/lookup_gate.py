@@ -7,6 +7,7 @@ Lookups are less important than evictions, so they must neither overload the API
    because otherwise the lookups of the first nodes would starve the later nodes.
 3. The pod of that lookup also backs off exponentially.
 4. The pods that were turned away go first (`LookupQueue`), because otherwise the first nodes would take every turn.
+5. While the lookups of several pods fail, the caller is asked back less often, because each turn costs it a whole pass.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ from eviction._decide.throttle import EvictionThrottle, records_of
 from eviction._decide.throttle_gate import with_stable_message
 
 _SLOW_SECONDS: Final = 1.0
+_OUTAGE_PODS: Final = 3
+"""If the lookups of this many pods have failed in a row, the next one is expected to fail too."""
+_OUTAGE_DELAY_SECONDS: Final = 10.0
 
 
 @frozen
@@ -35,6 +39,12 @@ class LookupGate:
     def is_paused(self) -> bool:
         """Whether the whole throttle waits for an overloaded API server."""
         return self._throttle._pause_seconds() > 0
+
+    @property
+    def min_delay_seconds(self) -> float:
+        """The shortest requeue that is worth asking for, if its only purpose is a lookup."""
+        failed = records_of(self._throttle).departures.failed_lookups
+        return _OUTAGE_DELAY_SECONDS if len(failed) >= _OUTAGE_PODS else 0.0
 
     def wait_seconds(self, departure: Departure, *, ignores_backoff: bool = False) -> float:
         """Return the seconds until the pod may be looked up, or 0 if it may be now."""
@@ -63,6 +73,10 @@ class LookupGate:
     def record(self, departure: Departure, failure: Refusal | None, *, began_at: float) -> None:
         """Record a lookup that began at this time on the throttle's clock, and has just ended."""
         departures, now = records_of(self._throttle).departures, self._throttle.now()
+        if failure is None:
+            departures.failed_lookups.clear()
+        else:
+            departures.failed_lookups.add(departure)
         if failure is None and departures.lookup_overload is not None:
             # The server may still reject evictions, so this ends only a backoff that a lookup was the last to raise.
             self._throttle._recovered_from(departures.lookup_overload, began_at)

@@ -79,7 +79,8 @@ class LeavingPods:
             if not departure.has_stopped:
                 if departure.is_late(self._now()):
                     self._late[pod] = departure
-                return soonest(Requeue.after(departure.delay(self._now())), self._next_eviction())
+                delay = max(departure.delay(self._now()), self._min_delay(departure))
+                return soonest(Requeue.after(delay), self._next_eviction())
         return self._next_eviction()
 
     def apply_deadline(self, requeue: Requeue) -> Requeue:
@@ -112,14 +113,23 @@ class LeavingPods:
     def _next_eviction(self) -> Requeue:
         """Return when a replacement or a repeat that this call has left out may be evicted."""
         delays = [workload.delay(self._now()) for workload in self.triage.delayed.values()]
-        delays += [max(self._gate.wait_seconds(departure), 1.0) for departure in self._unconfirmed]
+        delays += [max(self._gate.wait_seconds(one), self._min_delay(one), 1.0) for one in self._unconfirmed]
         return soonest(*map(Requeue.after, delays))
+
+    def _min_delay(self, departure: Departure) -> float:
+        """Return the shortest requeue for a pod. It never exceeds the pod's interval, or skips its last check."""
+        if self._is_last_check(departure):
+            return 0.0
+        return min(self._gate.min_delay_seconds, departure.interval(self._now()))
+
+    def _is_last_check(self, departure: Departure) -> bool:
+        left = self._deadline.remaining()
+        return left is not None and left <= departure.interval(self._now())
 
     async def _check(self, pod: PodRef, departure: Departure) -> None:
         """Look the pod up if that is necessary and allowed, and schedule its next check."""
-        left = self._deadline.remaining()
         # No request is sent after the deadline, so without this lookup a pod that is gone could be reported then.
-        is_last_check = left is not None and left <= departure.interval(self._now())
+        is_last_check = self._is_last_check(departure)
         if not is_last_check and departure.trusts_list(pod, self._now()):
             departure.postpone(self._now())
         elif seconds := self._gate.ask(departure, is_urgent=is_last_check):

@@ -35,6 +35,7 @@ class Cluster:
     lookups: list[tuple[float, str]] = Factory(list)
     evictions: list[tuple[float, str, int | None]] = Factory(list)
     held_by_finalizer: bool = False
+    pass_count: int = 0
     _began: float = Factory(lambda: asyncio.get_running_loop().time())
     throttle: EvictionThrottle = Factory(lambda self: EvictionThrottle(clock=self.now), takes_self=True)
     _gone_at: dict[str, float] = Factory(dict)
@@ -95,6 +96,7 @@ class Cluster:
         longest, end = 0.0, self.now() + seconds
         while self.now() < end:
             results, began = PassResults(floor=1.0, clock=self.now), self.now()
+            self.pass_count += 1
             for node, pods in lists.items():
                 results.add(node, (await self.call(pods, node)).requeue)
             longest = max(longest, self.now() - began)
@@ -195,6 +197,37 @@ async def test_failed_lookups_do_not_pause_evictions(cluster, response):
     cluster.add("new-a")
     await cluster.passes(lists | {"new": cluster.pods("new")}, 0.5)
     assert (cluster.lookup_times, cluster.evictions) == ([1, 2, 3], [(pytest.approx(3), "new-a", None)])
+
+
+@pytest.mark.parametrize("count", [20, 100])
+async def test_failing_lookups_do_not_hurry_the_caller(cluster, count):
+    """When every lookup gets a 500 for 20 minutes, it should ask for a pass only every ten seconds."""
+    cluster.failures = [status(500)] * 10_000
+    await cluster.passes(cluster.terminating_nodes(count), 1200)
+    assert cluster.pass_count <= 125
+
+
+async def test_nodes_finish_together_when_lookups_recover(cluster):
+    """When lookups work again after failing on many nodes, it should finish the nodes that got no turn within 10 s."""
+    cluster.failures = [status(500)] * 5
+    await cluster.passes(cluster.terminating_nodes(20, gone_at=0.5), 1200)
+    last_failure, *answers = cluster.lookup_times[4:]
+    assert answers[14] <= last_failure + 10
+    assert len(answers) == 20
+
+
+async def test_failed_lookups_do_not_cost_the_last_check_before_a_deadline(cluster):
+    """When other nodes' lookups have failed, it should still look up a pod in the last seconds before its deadline."""
+    cluster.failures = [status(500)] * 3
+    await cluster.passes(cluster.terminating_nodes(3), 3.5)
+    cluster.stops_after, deadline = 5, cluster.deadline(20)
+    cluster.add("new-a")
+    await cluster.call(node="new", deadline=deadline)
+    pods = cluster.pods("new")
+    for seconds in (9, 6):  # The second call comes before the pod's check is due.
+        await asyncio.sleep(seconds)
+        result = await cluster.call(pods, "new", deadline=deadline)
+    assert result.requeue.delay == pytest.approx(3)
 
 
 async def test_lookups_that_always_get_a_429_starve_no_node(cluster):
