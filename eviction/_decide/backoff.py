@@ -161,15 +161,17 @@ class OverloadPause:
         until: No attempt begins before this time.
         stop_until: Before this time, even an attempt that has begun starts no further request.
         refusal: The rejection that caused the pause.
+        is_from_lookup: Whether that rejection was the response to a lookup, and not to an eviction.
     """
 
     until: float = 0.0
     stop_until: float = 0.0
     refusal: Refusal | None = None
+    is_from_lookup: bool = False
     _extended_at: float = float("-inf")
     _streak: int = 0
 
-    def extend(self, refusal: Refusal, *, now: float, started: float) -> None:
+    def extend(self, refusal: Refusal, *, now: float, started: float, is_lookup: bool = False) -> None:
         """Start or extend the pause, because an attempt that began at time `started` was rejected for overload."""
         # Increase the backoff only for an attempt that began after the last increase. Requests that were already in
         # flight report the same overload, and do not show that it got worse.
@@ -177,6 +179,7 @@ class OverloadPause:
             self._streak += 1
             self._extended_at = now
             self.refusal = refusal
+            self.is_from_lookup = is_lookup
         wait = requested_wait(refusal)
         if wait is None:
             wait = min(2.0 ** min(self._streak - 1, 60), MAX_OVERLOAD_SECONDS)

@@ -28,7 +28,6 @@ from attrs import define, field, frozen
 
 from eviction._decide.lookup_queue import LookupQueue
 from eviction._decide.pods import FINISHED, PodRef, origin_of
-from eviction._decide.refusal import Refusal
 
 PATIENCE_SECONDS: Final = 300.0
 """After this long, a pod that has not stopped is reported, its eviction may be repeated, and an unused record goes."""
@@ -223,7 +222,6 @@ class Departures:
         self.no_lookups_until = -math.inf
         self.lookup_queue = LookupQueue()
         self.failed_lookups: WeakSet[Departure] = WeakSet()  # since the last lookup that was answered
-        self.lookup_overload: Refusal | None = None  # the latest one
 
     def is_leaving(self, pod: PodRef, now: float) -> bool:
         """Return whether an earlier call has evicted the pod, found it gone, or was given it as terminating."""

@@ -75,17 +75,14 @@ class LookupGate:
         departures, now = records_of(self._throttle).departures, self._throttle.now()
         if failure is None:
             departures.failed_lookups.clear()
+            self._throttle._lookup_answered(began_at)
         else:
             departures.failed_lookups.add(departure)
-        if failure is None and departures.lookup_overload is not None:
-            # The server may still reject evictions, so this ends only a backoff that a lookup was the last to raise.
-            self._throttle._recovered_from(departures.lookup_overload, began_at)
         if failure is None and now - began_at < _SLOW_SECONDS:
             departure.backoff_seconds = 0.0
             return
         if failure is not None and asks_to_stop(failure):
-            departures.lookup_overload = with_stable_message(failure)
-            self._throttle._overloaded(departures.lookup_overload, began_at)
+            self._throttle._overloaded(with_stable_message(failure), began_at, is_lookup=True)
         seconds = self._throttle._pause_seconds() + max(now - began_at, _SLOW_SECONDS)
         departures.no_lookups_until = max(departures.no_lookups_until, now + seconds)
         departure.backoff_seconds = min(2 * max(seconds, departure.backoff_seconds), PATIENCE_SECONDS)

@@ -585,14 +585,15 @@ class EvictionThrottle:
         with self._lock:
             self._apply_refusal(entry, refusal, self._now())
 
-    def _overloaded(self, refusal: Refusal, started: float) -> None:
+    def _overloaded(self, refusal: Refusal, started: float, *, is_lookup: bool = False) -> None:
         if self._policy.interval:
             with self._lock:
-                self._pause.extend(refusal, now=self._now(), started=started)
+                self._pause.extend(refusal, now=self._now(), started=started, is_lookup=is_lookup)
 
-    def _recovered_from(self, overload: Refusal, started: float) -> None:
+    def _lookup_answered(self, started: float) -> None:
         with self._lock:
-            if self._pause.refusal is overload:
+            # The server may still reject evictions, so this ends only a backoff that a lookup was the last to raise.
+            if self._pause.is_from_lookup:
                 self._pause.answered(started=started)
 
     def _pause_seconds(self) -> float:

@@ -332,6 +332,19 @@ async def test_answered_lookup_resets_the_pause_of_lookups(cluster, between, pau
     assert seen == pytest.approx(pauses)
 
 
+async def test_answered_lookup_resets_the_pause_after_concurrent_429s(cluster):
+    """When two concurrent lookups get a 429 and later ones are answered, it should begin the next pause at a second."""
+    cluster.lookup_seconds, seen = 0.1, []
+    lists = cluster.terminating_nodes(2)
+    for _ in range(3):
+        for response in (None, evolve(OVERLOAD, headers={})):
+            await asyncio.sleep(60)
+            cluster.failures = [response] * 2
+            await asyncio.gather(*(cluster.call(pods, node) for node, pods in lists.items()))
+        seen.append(cluster.throttle.peek("other").retry_in)
+    assert seen == pytest.approx([1, 1, 1])
+
+
 async def test_answered_lookup_keeps_the_backoff_of_evictions(cluster):
     """When only evictions keep getting a 429 without Retry-After, it should go on doubling their pause."""
     api, seen = FakeApi({"a": evolve(OVERLOAD, headers={})}), []
