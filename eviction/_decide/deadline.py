@@ -18,7 +18,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
 from typing import Final, Literal
 
 from attrs import field, frozen
@@ -106,8 +106,8 @@ class Deadline:
                 f"the timeout of Deadline.since must be at least 0, not {timeout!r};"
                 " pass None for no limit, or use Deadline.at(moment) for a moment that may have passed"
             )
-        began = None if started_at is None else _utc(started_at, "started_at")
-        present = datetime.now(UTC) if now is None else _utc(now, "now")
+        began = None if started_at is None else _with_fixed_offset(started_at, "started_at")
+        present = datetime.now(UTC) if now is None else _with_fixed_offset(now, "now")
         if began is None or limit is None or (limit == 0 and zero == "unlimited"):
             return cls(clock=clock)
         require_clock(clock)
@@ -135,11 +135,11 @@ class Deadline:
             ValueError: A time has no time zone, or a string is not a timestamp.
             TypeError: `moment` or `now` has another type, such as a number.
         """
-        present = datetime.now(UTC) if now is None else _utc(now, "now")
+        present = datetime.now(UTC) if now is None else _with_fixed_offset(now, "now")
         if moment is None:
             return cls(clock=clock)
         require_clock(clock)
-        return cls((_utc(moment, "moment") - present).total_seconds(), clock(), clock)
+        return cls((_with_fixed_offset(moment, "moment") - present).total_seconds(), clock(), clock)
 
     @staticmethod
     def earliest(*deadlines: Deadline) -> Deadline:
@@ -197,7 +197,7 @@ def _parse(timestamp: str, what: str) -> datetime:
     )
 
 
-def _utc(moment: datetime | str, what: str) -> datetime:
+def _with_fixed_offset(moment: datetime | str, what: str) -> datetime:
     if isinstance(moment, str):
         moment = _parse(moment, what)
     if not isinstance(moment, datetime):
@@ -205,10 +205,10 @@ def _utc(moment: datetime | str, what: str) -> datetime:
             f"{what} must be a timezone-aware datetime or an RFC 3339 string, not {moment!r:.200}; use datetime.now(UTC),"
             " or convert a number with datetime.fromtimestamp(seconds, UTC)"
         )
-    # Convert to UTC, because Python subtracts two datetimes of the same zone by their wall-clock values, which is off
-    # by an hour across a daylight saving change.
-    if moment.utcoffset() is None:
+    # Python subtracts two datetimes of the same zone by their wall-clock values, which is off by an hour across a
+    # daylight saving change. A conversion to UTC would overflow at the end of the year 9999, which stands for "never".
+    if (offset := moment.utcoffset()) is None:
         raise ValueError(
             f"{what} must have a time zone, but {moment!r} is naive; use an aware datetime such as datetime.now(UTC)"
         )
-    return moment.astimezone(UTC)
+    return moment.replace(tzinfo=timezone(offset))

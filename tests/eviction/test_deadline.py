@@ -129,6 +129,15 @@ def test_time_zones_do_not_matter() -> None:
     assert Deadline.since(other, 10, now=START, clock=Clock()).remaining() == 10
 
 
+@pytest.mark.parametrize(
+    ("moment", "is_past"), [("9999-12-31T23:59:59-08:00", False), ("0001-01-01T00:00:00+01:00", True)]
+)
+def test_first_and_last_dates_are_accepted(moment: str, is_past: bool) -> None:
+    """When a time lies outside the years 1 to 9999 in UTC, it should still count as the far past or future."""
+    assert Deadline.at(moment, now=START, clock=Clock()).expired is is_past
+    assert Deadline.since(moment, 10, now=START, clock=Clock()).expired is is_past
+
+
 def test_earliest_returns_the_first_deadline() -> None:
     """When `Deadline.earliest` is given several deadlines, it should return the one that expires first. With no
     arguments, it should return a deadline that never expires.
