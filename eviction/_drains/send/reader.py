@@ -39,6 +39,8 @@ _log = logging.getLogger("eviction.drain")
 _SLOW_POLL_SECONDS: Final = 30.0
 _POLLS_PER_SECOND: Final = 10
 """Limits the polling of all nodes together, unless that would make the interval exceed `_SLOW_POLL_SECONDS`."""
+_LAST_POLL_SECONDS: Final = 2.0
+"""How long before the deadline the last poll begins. The deadline cancels a read that is still running."""
 _WATCH_LAG_SECONDS: Final = 5.0
 """A watch that has not shown an accepted eviction after this long is suspected of having stalled."""
 _CORDONS_PER_MINUTE: Final = 3
@@ -128,7 +130,8 @@ class NodeReader:
     def _next_poll_at(self, waiting_since: float, node_count: int) -> float:
         """Return when to poll: after a second at first, and later after a tenth of the time spent waiting."""
         interval = max(1, node_count / _POLLS_PER_SECOND, (self._read_at - waiting_since) / 10)
-        return self._read_at + min(interval, _SLOW_POLL_SECONDS)
+        due = self._read_at + min(interval, _SLOW_POLL_SECONDS)
+        return self._no_later_than(due, self.state.deadline_at - _LAST_POLL_SECONDS)
 
     def _next_check_of_watches_at(self, leaving: list[PodState]) -> float:
         """Return when to read although the watches are live. A watch can stall without reporting an error."""

@@ -190,3 +190,22 @@ async def test_new_pod_just_before_the_volume_timeout(server: Simulation, api: A
     server.later(298, server.pod, "n0", "late")
     node = (await drain(api, "n0", volume_timeout=300)).nodes["n0"]
     assert ("default/late-1" in node.evicted, server.cordoned("n0")) == (True, True)
+
+
+@pytest.mark.parametrize("pod", [{"detaches_after": 297}, {"stops_after": 297}], ids=["volume", "pod"])
+async def test_timeout_ends_with_a_read(server: Simulation, api: Any, pod: Any) -> None:
+    """When no watch shows that a volume or a pod has gone shortly before `timeout`, it should still succeed."""
+    server.pod(*server.nodes(1), **pod)
+    server.forbid(PODS, "watch")
+    assert (str(await drain(api, "n0", timeout=300)), server.elapsed) == ("n0: drained", pytest.approx(298))
+
+
+async def test_new_pod_shortly_before_the_timeout(server: Simulation, api: Any) -> None:
+    """When no watch shows that the node was uncordoned and got a pod shortly before `timeout`, it should evict it."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    server.forbid(NODES, "watch")
+    server.forbid(PODS, "watch")
+    server.later(296, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    server.later(297, server.pod, "n0", "late")
+    await drain(api, "n0", timeout=300, volume_timeout=600)
+    assert (server.on("n0"), server.cordoned("n0")) == ([], True)
