@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -45,7 +46,7 @@ UNREACHABLE: Final = "the node is unreachable"
 """The words with which the `NodeProgress.problem` of a dry run begins if the node's pods would not be seen to stop."""
 
 _RETRY_DELAYS: Final = (1.0, 2.0)
-"""The seconds before each retry of an eviction that met a server error, an overloaded server or a timeout."""
+"""The seconds before each retry of a request that met a server error, an overloaded server or a timeout."""
 _VOLUME_CHECK_SECONDS: Final = 30.0
 _NOW: Final = 0.0
 """The time that is passed to `NodeState`. A dry run reads the node only once, so its clock stands still."""
@@ -175,6 +176,10 @@ class DryRun:
         seconds = _VOLUME_CHECK_SECONDS if remaining is None else min(remaining, _VOLUME_CHECK_SECONDS)
         try:
             async with asyncio.timeout(seconds):
+                for delay in _RETRY_DELAYS:
+                    with suppress(ApiError):
+                        return await volumes.attached(node, state)
+                    await asyncio.sleep(delay)
                 return await volumes.attached(node, state)
         except TimeoutError:
             raise ApiError("no answer") from None

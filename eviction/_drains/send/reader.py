@@ -272,7 +272,7 @@ class NodeReader:
         if self.volumes is None:
             self.detached = True
             return
-        self.can_see_detach = node.can_be_emptied
+        self.can_see_detach |= node.can_be_emptied  # a check that fails must not end the wait for an unreachable node
 
         # Prepare the report for the case that the requests fail, or that the deadline interrupts them.
         self.attached = self.attached or tuple(sorted(volume.name for volume in node.status.volumes_attached or ()))
@@ -291,6 +291,7 @@ class NodeReader:
         self.attached = found.names
         self._note_detachments(len(found.names))
         self.has_checked_volumes = True
+        self.can_see_detach = node.can_be_emptied
         self.detached = not found.must_detach
         self.volume_problem = found.problem
         if self.detached and self.state.options.strict and self.volumes.may_overlook_detaching:

@@ -131,6 +131,26 @@ async def test_failed_check_of_the_volumes(server: Simulation, api: Any, fault: 
     assert server.elapsed <= 32
 
 
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_one_failed_check_does_not_fail_an_unreachable_node(server: Simulation, api: Any, dry_run: bool) -> None:
+    """When one list of VolumeAttachments gets a 500 for an unreachable node without volumes, it should list again."""
+    server.report(*server.nodes(1), "Unknown")
+    server.faults.add(match("list", ATTACHMENTS), INTERNAL_ERROR)
+    node = (await drain(api, "n0", dry_run=dry_run)).nodes["n0"]
+    assert (node.failed, node.problem, server.elapsed) == (False, "", 1)
+
+
+@pytest.mark.parametrize(("failures", "seconds"), [(1, 1), (None, 120)])
+async def test_failed_checks_only_delay_the_failure(server: Simulation, api: Any, failures: Any, seconds: int) -> None:
+    """When an unreachable node has a volume, it should fail at the first answered check, or else after two minutes."""
+    server.attach(*server.nodes(1), "data", 0)
+    server.report("n0", "Unknown")
+    server.faults.add(match("list", ATTACHMENTS), INTERNAL_ERROR, times=failures)
+    with pytest.raises(DrainError, match="1 volume still attached"):
+        await drain(api, "n0")
+    assert server.elapsed == pytest.approx(seconds)
+
+
 @pytest.mark.parametrize(
     ("node", "options", "sent"),
     [
