@@ -51,7 +51,8 @@ class Deadline:
 
     A controller learns of a deadline only from the requeue that the reconcile function returns. That delay starts once
     the function has returned and the caches have seen its writes, so compute the requeue last. If the function raises
-    an exception, or another client keeps reverting its write, the controller's backoff applies, even past the deadline.
+    an exception, the controller's backoff applies, but one retry is at the deadline of the last requeue that it returned.
+    If another client keeps reverting its write, the backoff applies even past the deadline.
 
     Check `expired` before you ask a throttle for a permit. Otherwise a throttled node would hide an expired
     deadline.

@@ -106,9 +106,9 @@ class PassResults:
         """Return a context manager that runs one part of the pass and catches its exceptions.
 
         Use it as `with results.collect(node) as report:`, and call `report(requeue)` inside the block. If the block
-        raises an `Exception`, it is stored in `errors`, the part is requeued after `retry_errors_in` seconds, and
-        the pass continues. Cancellation, `KeyboardInterrupt` and other exceptions that do not derive from
-        `Exception` propagate.
+        raises an `Exception`, it is stored in `errors`, the part is requeued after `retry_errors_in` seconds or the
+        `delay` of a `RetryError`, and the pass continues. Cancellation, `KeyboardInterrupt` and other exceptions that
+        do not derive from `Exception` propagate.
 
         Each exception is logged as one warning on the logger `eviction.drain`, with the source, the exception's type and
         text, and the file and line that raised it. The text is omitted in the reconcile of a sensitive resource.

@@ -183,8 +183,8 @@ class Drainer:
         throttle: Paces the retries of rejected evictions. The default is the throttle of `metrics`, or else a new
             `EvictionThrottle` with an interval of 30 s.
         metrics: The `EvictionMetrics` in which to record evictions and drains. By default, they are exported on the
-            factory's registry, if it has one, as the factory of a `Manager` does. `Drainer`s that share `metrics` also
-            share its throttle, so give each cluster its own `throttle`.
+            factory's registry, if it has one, as the factory of a `Manager` does, or else on the `registry` of
+            `throttle`. `Drainer`s that share `metrics` also share its throttle, so give each cluster its own `throttle`.
 
     Raises:
         TypeError: An argument has the wrong type, or `wake` is a coroutine function.

@@ -243,7 +243,7 @@ async def evict_node(
         metrics: The metrics in which to record the attempts. The default is the throttle's `registry`, if it has one.
         grace_period: The termination grace period in seconds. The default is each pod's own, but at least 1. Unlike in
             `drain`, 0 force-deletes the pods, without waiting for their containers to stop. A pod that is terminating or
-            was evicted is then looked up, and evicted once more.
+            was evicted is then looked up, and evicted once more. While its lookups fail, it stays `Outcome.TERMINATING`.
 
     Returns:
         The result for each pod, and when to call this function again.
