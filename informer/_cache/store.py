@@ -196,16 +196,11 @@ class Cache[T]:
         sensitive: bool = False,
         tasks: BackgroundTasks | None = None,
     ) -> None:
-        """Add an index.
+        """Add an index under a new name.
 
         If indexing the stored objects takes longer than one time slice, a new task in `tasks` finishes it. Without
         `tasks`, the index is always built at once.
-
-        Raises:
-            ValueError: An index with this name already exists.
         """
-        if name in self.state.indexes:
-            raise ValueError(f"an index named {name!r} already exists; choose another name")
         holders = None if self.group is None else self.group.holders(self._namespace, name)
         index = IndexData(name, values, ErrorLog(_log, sensitive), complete=False, holders=holders)
         self.state.indexes[name] = index

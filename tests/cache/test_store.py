@@ -417,18 +417,6 @@ async def test_index_added_during_a_relist_is_complete(monkeypatch: pytest.Monke
         assert entries(bench.cache, f"i{number}") == expected(bench.cache, by_spec("tags"))
 
 
-async def test_duplicate_index_name_is_rejected():
-    """When `add_index` is given the name of an existing index, it should raise ValueError and leave that index
-    unchanged.
-    """
-    bench = Bench()
-    bench.cache.add_index("tag", by_spec("tags"))
-    await bench.relist(good(obj("a", tags=["x"])))
-    with pytest.raises(ValueError, match="'tag'"):
-        bench.cache.add_index("tag", lambda _: ["y"])
-    assert entries(bench.cache, "tag") == {"x": {"ns/a"}}
-
-
 @pytest.mark.parametrize(
     "function",
     [

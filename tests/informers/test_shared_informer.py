@@ -560,3 +560,15 @@ def test_informer_reports_the_shard_and_current_resource_of_its_source():
     described.resource = evolve(WIDGETS, version="v2")
     assert informer.shard == Shard(0, 2)
     assert informer.resource.version == "v2"
+
+
+async def test_duplicate_index_name_is_rejected():
+    """When `add_index` is given the name of an existing index, it should raise ValueError and leave that index
+    unchanged.
+    """
+    async with SharedInformer(source("a")) as informer:
+        index = informer.add_index("tag", lambda _: ["x"])
+        await informer.wait_for_sync(timeout=10)
+        with pytest.raises(ValueError, match="'tag'"):
+            informer.add_index("tag", lambda _: ["y"])
+        assert {value: names(index[value]) for value in index.values()} == {"x": ["a"]}
