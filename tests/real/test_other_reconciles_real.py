@@ -12,6 +12,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_child_can_begin_with_a_shared_apply_for_its_parent,
     test_child_keeps_its_content_beside_a_copied_owner,
     test_child_keeps_the_marker_of_another_operator,
+    test_child_of_another_kind_is_not_reused,
     test_controller_can_withdraw_a_default,
     test_earlier_object_is_marked_once,
     test_earlier_placeholder_is_handed_over,
@@ -43,6 +44,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_two_operators_agree_on_the_marker,
     test_two_reconciles_can_apply_the_same_body,
     test_unowned_object_keeps_its_content,
+    test_usable_child_is_returned_without_managed_fields,
 )
 from tests.controller.writes.test_races import Scene
 from tests.controller.writes.test_replicas import (  # noqa: F401

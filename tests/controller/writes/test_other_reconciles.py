@@ -265,6 +265,36 @@ async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:
     assert (result.metadata.labels, result["data"]) == ({"inject": "2"}, {"bundle": "theirs"})
 
 
+@every_cache
+async def test_child_of_another_kind_is_not_reused(scene: Scene, cache: Any) -> None:
+    """When `get_or_create` finds the child of another kind's parent, it should raise, unless the caller wants no owner."""
+    await scene.create(ACCOUNTS, "parent")
+    async with managing(nullcontext(scene.api)) as manager:
+        await manager.factory.informer(CONFIG_MAPS, namespace=scene.namespace, **cache).wait_for_sync()
+        parents, accounts = (Stepped(manager, scene, one, one.plural) for one in (scene.parents, ACCOUNTS))
+        await accounts.run("parent", lambda context: context.get_or_create(CONFIG_MAPS, with_data(a="1")))
+        with pytest.raises(ValueError, match="belongs to another controller: ServiceAccount parent"):
+            await parents.run("a", lambda context: context.get_or_create(CONFIG_MAPS, with_data(a="2")))
+        found = await parents.run("a", lambda context: context.get_or_create(CONFIG_MAPS, NAME_ONLY, owned=False))
+    assert found["data"] == {"a": "1"}
+
+
+@pytest.mark.parametrize(("owner", "reads"), [("own", 0), ("unreconciled", 0), ("reconciled", 1)])
+async def test_usable_child_is_returned_without_managed_fields(scene: Scene, owner: str, reads: int) -> None:
+    """When a cache lacks `managedFields`, `get_or_create` should return its own child, or one of another program."""
+    parent = await (scene.get(scene.parents, "a") if owner == "own" else scene.create(ACCOUNTS, "parent"))
+    metadata = {"name": "c", "ownerReferences": [reference(parent, controller=True)]}
+    await scene.create(CONFIG_MAPS, metadata=metadata, data={"a": "1"})
+    async with managing(nullcontext(scene.api)) as manager:
+        await manager.factory.informer(CONFIG_MAPS, namespace=scene.namespace, managed_fields=False).wait_for_sync()
+        parents = Stepped(manager, scene, scene.parents, "parents")
+        if owner == "reconciled":
+            Stepped(manager, scene, ACCOUNTS, "accounts")
+        with mock.patch.object(single_request, "request", wraps=request) as sent:
+            found = await parents.run("a", lambda context: context.get_or_create(CONFIG_MAPS, with_data(a="2")))
+    assert (found["data"], sum("configmaps" in call.args[2] for call in sent.call_args_list)) == ({"a": "1"}, reads)
+
+
 # ---------------------------------------------------------------------- Namespaces
 
 

@@ -180,6 +180,12 @@ async def require_reusable(
         await _reject_controlled(reconcile, resource, obj, controller, remedy)
 
 
+async def reuse_depends_on_managers(reconcile: ReconcileWriter, obj: KubeObject, wanted: Sequence[Reference]) -> bool:
+    """Return whether `require_reusable` needs `managedFields` to recognize the child of a parent of another kind."""
+    parent = await other_parent(reconcile, obj, wanted) if controller_of(wanted) else None
+    return parent is not None and not await _is_of_reconciled_kind(reconcile, parent)
+
+
 async def is_foreign(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether an object is someone else's, so that `delete` must leave it unless the caller insists."""
     references = references_of(obj)

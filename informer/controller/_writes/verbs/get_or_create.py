@@ -7,7 +7,7 @@ from attrs import evolve
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer.controller._writes.encode.json_values import Body
-from informer.controller._writes.managed_fields import is_partial
+from informer.controller._writes.managed_fields import entries, is_partial
 from informer.controller._writes.ownership import adoption
 from informer.controller._writes.ownership.provenance import creator_name
 from informer.controller._writes.reconcile_writer import ReconcileWriter
@@ -28,7 +28,7 @@ class GetOrCreate(Apply):
         """Return the object from the cache, or from a read if it probably exists but no cache has all of it."""
         if self._should_read():
             await self._read()
-        elif self._may_be_decoded():
+        elif self._may_be_decoded() or await self._may_hide_other_parent():
             await self.reconcile.read(self.resource, self.key)  # a LIST, which the informer proves to be permitted
         existing = self.skip_if("apply", lambda obj: not is_partial(obj))
         return await self._accept(existing) if existing else None
@@ -45,6 +45,13 @@ class GetOrCreate(Apply):
         observed = self.reconcile.observed
         current = observed.newest_if_current(self.resource, self.key)
         return current is not None and observed.may_be_decoded(self.resource, current)
+
+    async def _may_hide_other_parent(self) -> bool:
+        current = self.reconcile.observed.newest_if_current(self.resource, self.key)
+        wanted = await self.wanted_owners(self.body)
+        if current is None or entries(current):
+            return False
+        return await adoption.reuse_depends_on_managers(self.reconcile, current, wanted)
 
     async def choose_base(self) -> None:
         """Assume that the object does not exist. If it does, the server responds 409 and `recover` fetches it."""
