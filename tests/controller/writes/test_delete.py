@@ -1,4 +1,4 @@
-"""The `resource_version` precondition of `Context.delete`."""
+"""The name and the `resource_version` precondition of `Context.delete`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from informer import ApiError
 from informer.testing import faults, match
-from tests.controller.operating import WEBSITES, once, website, writes
+from tests.controller.operating import CACHES, CONFIG_MAPS, WEBSITES, config_map, once, website, writes
 from tests.controller.writes.stepping import before_writes, touch
 
 
@@ -50,3 +50,20 @@ async def test_version_of_another_type(server, version):
     with pytest.raises(TypeError, match="resource_version must be a string"):
         await once(server, lambda _, context: context.delete(WEBSITES, "a", resource_version=version))
     assert writes(server) == []
+
+
+@pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
+@pytest.mark.parametrize("name", ["", ".", ".."])
+async def test_name_of_no_object(server, setup, name):
+    """When the name cannot be that of an object, it should raise, whether or not an informer has the kind."""
+    with pytest.raises(ValueError, match="is not a valid object name"):
+        await once(server, lambda _, context: context.delete(CONFIG_MAPS, name), setup)
+
+
+@pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
+@pytest.mark.parametrize("name", ["missing", "system:missing", "a.b"])
+async def test_name_of_a_missing_object(server, setup, name):
+    """When no object has a name, it should succeed and delete nothing."""
+    other = server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    await once(server, lambda _, context: context.delete(CONFIG_MAPS, name), setup)
+    assert server.objects(CONFIG_MAPS) == [other]

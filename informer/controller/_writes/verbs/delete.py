@@ -48,6 +48,8 @@ class Delete(Verb):
         self, reconcile: ReconcileWriter, resource: Resource, key: str, uid: str, version: str, *, foreign: bool | None
     ) -> None:
         super().__init__(reconcile, resource, key, {"apiVersion": "v1", "kind": "DeleteOptions"}, digest=0)
+        namespace, _, name = key.rpartition("/")
+        resource.path(namespace or None, name)  # raises for an empty name, which a LIST would merely not find
         self._uid = uid or None  # None until `choose_base` has looked it up; empty if it is unknown
         self._version = version
         self._foreign = foreign
