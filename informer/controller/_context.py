@@ -582,6 +582,7 @@ class Context:
         ValueError in these cases:
 
         - It goes to the object being reconciled, and would remove content that another object's reconcile has applied.
+          If both have applied to the object, all of their content counts as the other's. Remove a field with `patch`.
         - It goes to the object being reconciled or has only metadata, and would remove a field of such an apply by
           another controller. This check relies on memory, so after a restart one removal can come before the error.
           It does not compare the items of lists, except for finalizers.
