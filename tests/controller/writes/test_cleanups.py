@@ -86,7 +86,9 @@ async def test_claim_of_a_stateful_set_is_refused(server, options, manager, fore
     """When Kubernetes has created a claim that has no owner, it should raise and not advise `foreign=False`."""
     claim = create_claim(server, manager)
     async with stepping(server, owning(CLAIMS, **options)) as step:
-        with pytest.raises(ValueError, match="RetentionPolicy.*foreign=True.*nobody.*kubectl annotate") as refusal:
+        with pytest.raises(
+            ValueError, match="RetentionPolicy.*scaled away.*foreign=True.*nobody.*kubectl annotate"
+        ) as refusal:
             await step(deleting_claim(foreign=foreign))
     assert "foreign=False" not in str(refusal.value)
     assert server.objects(CLAIMS) == [claim]

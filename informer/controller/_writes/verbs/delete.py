@@ -138,8 +138,9 @@ class Delete(Verb):
             raise Refusal(self.resource, self.key, "was created for a StatefulSet and has no owner").error(
                 f"{self.resource} {self.key} is not deleted, because Kubernetes has created it for a StatefulSet, and"
                 " it does not show whose it is. Set the StatefulSet's persistentVolumeClaimRetentionPolicy instead of"
-                " deleting its claims, or pass foreign=True if the name can only be yours. To keep this claim, end the"
-                " following command with =nobody instead. To have it deleted,"
+                " deleting its claims (that misses the claims of replicas that are already scaled away), or pass"
+                " foreign=True if the name can only be yours. To keep this claim, end the following command with"
+                " =nobody instead. To have it deleted,"
                 f" run: {provenance.hand_over_command(self.reconcile, self.resource, obj)}"
             )
         if self._foreign is None:
