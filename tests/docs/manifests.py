@@ -7,7 +7,7 @@ import uuid
 import yaml
 
 from informer import Resource
-from informer.resources import CLUSTER_ROLES, CONFIG_MAPS
+from informer.resources import CLUSTER_ROLES, CONFIG_MAPS, EVENTS
 from tests.crds import crd
 from tests.docs.pages import blocks, key_hash
 from tests.real.clusters import CRDS
@@ -29,6 +29,12 @@ items:
 
 def config_map(name, **metadata):
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, **metadata}}
+
+
+def failures(events):
+    """Return what the Events `ApplyFailed` say besides their fixed words."""
+    messages = {event["message"] for event in events.values() if event["reason"] == "ApplyFailed"}
+    return {message.removeprefix("a ").removesuffix(" was not applied") for message in messages}
 
 
 async def apply_a_file(scene, register):
@@ -71,6 +77,7 @@ async def apply_a_file(scene, register):
             assert "ownerReferences" not in (await scene.cluster.get(CLUSTER_ROLES, role))["metadata"]
         await scene.cluster.install(crd(group=late.group), late)
         await scene.until(late, lambda found: found.keys() == names)
+        await scene.until(EVENTS, lambda found: failures(found) == {"ConfigMap", "Gadget"})
     finally:
         await scene.manager.stop()
         await scene.cluster.delete(CRDS, definition["metadata"]["name"])
