@@ -44,7 +44,15 @@ _CHECKS = f"""types for --check:
   absent:FIELD    the field must not be present
 
   To check every item of a list, write [*], as in integer:spec.ports[*].port."""
-_SCAN = """examples:
+_SCAN = """limits of --error:
+  It does not search metadata or the files in a ConfigMap. It searches a pod
+  template's labels, env, command, args, description and message only if the
+  error names that field. If no object has a valid value in a field, it may take
+  the invalid values for normal, so use --check if you suspect that field. Pass
+  two errors separately if they are about kinds of the same name in different
+  API groups. -n does not exclude cluster-scoped resources.
+
+examples:
   kubectl logs deploy/karpenter | %(prog)s --error -
   %(prog)s nodepools -A --check duration:spec.nodeDrainTimeout
   %(prog)s nodepools -A --crd-file new-version.yaml -o json

@@ -301,7 +301,10 @@ class InformerFactory:
                 a msgspec Struct, a pydantic model, or a generated client class such as `V1Pod`. An object that does
                 not fit the class is quarantined. By default, they receive a `KubeObject`.
             decode: An alternative to `model`: a function that converts a `KubeObject` into the value to cache. Only
-                that value is stored. If the function raises or returns None, the object is quarantined.
+                that value is stored. If the function raises or returns None, the object is quarantined. Because
+                it may drop any field, `Context.get_or_create` first reads the object from the API server, and so does a
+                patch that depends on the stored conditions or on the absence of a field. A write that is skipped as a
+                no-op can return the cached object, without the dropped fields.
             namespace: One namespace, a collection of namespaces, or None for all. A collection gives one lister and
                 one set of handlers, and requires RBAC permissions only in those namespaces.
                 `SharedInformer.add_namespace` can extend it later.

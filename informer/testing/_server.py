@@ -85,6 +85,38 @@ class FakeApiServer(FakeCluster):
     A request's unknown fields are pruned or rejected as by a real server, but values are not validated against a
     schema. The fields of a custom resource are known only if its CustomResourceDefinition is stored in the server.
 
+    It also differs from Kubernetes 1.34 in these details:
+
+    - If a write removes the last finalizer of a terminating object, the DELETED event no longer shows that finalizer.
+    - A change of a Deployment's annotations does not increment its generation. Less common built-in kinds, such as
+      webhook configurations, have no generation.
+    - If a custom resource has no status subresource, a change of `status` does not increment the generation, and an
+      apply does not remove the status fields that it now omits.
+    - Deleting a Job without a propagation policy returns a `Status`. Kubernetes uses `Orphan`, and returns the Job.
+    - A DELETE of a collection ignores `limit`, where Kubernetes deletes one page.
+    - An eviction with a stale `resourceVersion` precondition gets no 409, and one without `metadata.name` gets no 400.
+      An eviction from a terminating namespace gets 403 only if that namespace is in `FakeEvictions.terminating`.
+    - A null in a custom resource's field that is not `nullable` is stored. Kubernetes prunes it, and rejects an apply
+      with 422.
+    - Stored objects keep a field that is removed from their CRD, and a version keeps its subresources when the CRD is
+      updated.
+    - An unknown field in a write to the `scale` subresource causes no warning and no rejection.
+    - If an apply has an unknown field in a list that is merged by key, the error identifies the item by its index, and
+      not by its key. A repeated key in a list, such as a name in `env`, is rejected only in `metadata`.
+    - An apply merges only lists in `metadata` and common built-in lists, such as `containers`. Other lists are atomic
+      whatever their schema says, including a custom resource's `conditions`.
+    - If an apply omits a map in a custom resource, and another manager has added a field to that map, the map remains
+      with that field. Kubernetes removes the map.
+    - If an apply changes `podSelector` or `emptyDir` to `{}`, the field is absent until the next apply.
+    - An empty list in a built-in object, such as `args: []`, is stored and counts as a change of the spec. Kubernetes
+      drops it.
+    - Adding `data: {}` to an immutable Secret that has no data gets no 422.
+    - A POST of a Node ignores its `status`. A PUT of a Service that does not exist gets 404, where Kubernetes creates
+      it.
+    - A request for only the metadata of one object returns the whole object.
+    - A field selector can name a field that the CRD does not declare as selectable, where Kubernetes responds with 400.
+      A selector for `regarding.name` of Events in `events.k8s.io` gets 400, although Kubernetes supports it.
+
     Args:
         resources: The resources to serve. Add more later with `add_resource`.
         host: The address to listen on.

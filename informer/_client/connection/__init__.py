@@ -64,6 +64,23 @@ async def connect(
     `as`, it gets no credentials, because it would act with the real user's permissions. With `readOnlyRootFilesystem`
     and inline certificates, it needs an `emptyDir` volume at `/tmp`.
 
+    The client differs from kubectl in these ways:
+
+    - There is no default server address, `server` must begin with `https://` or `http://`, and SOCKS proxies are not
+      supported.
+    - `POD_NAMESPACE` and `~/.netrc` are ignored. If a kubeconfig sets no namespace, the namespace is `default`, even
+      inside a pod.
+    - Credentials are sent to a plain `http:` server if it is on loopback. An OIDC issuer needs `https:`, unless it is
+      on loopback too.
+    - A file that is not valid UTF-8 or UTF-16 is rejected.
+    - The certificate of an `https:` proxy is verified against the cluster's CA certificate.
+    - Some kubeconfigs that kubectl rejects are accepted. For example, if a certificate is given both as a file and as a
+      `-data` field, the `-data` field is used.
+    - An exec plugin times out after 60 s, or after 600 s in an interactive terminal. A request to an OIDC issuer times
+      out after 60 s.
+    - The `gcp` auth provider still works, although kubectl has removed it. Its token is not written back to the
+      kubeconfig.
+
     Args:
         kubeconfig: The path of the only kubeconfig file to read. By default, the files in `KUBECONFIG` or else
             `~/.kube/config` are read. If neither they nor `context` select a context, a pod uses its service
