@@ -219,6 +219,7 @@ class Runner(ABC):
         queue.on_reconcile(item.key)
         history = self._histories.pop(item.key, None)
         uid = "" if obj is None else obj.uid
+        self._failing.on_reconcile(item.key, uid)
         if history is None or history.uid != uid:
             history = History(uid, self._marker_checks)
         _forget_seen_creates(history, writer)

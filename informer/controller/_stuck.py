@@ -58,15 +58,17 @@ class FailingKeys:
     def __len__(self) -> int:
         return len(self._failures)
 
+    def on_reconcile(self, key: str, uid: str) -> None:
+        """End the series of a key whose object has been recreated."""
+        if key in self._failures and self._failures[key].uid != uid:
+            self.forget(key)
+
     def on_failure(self, key: str, reconciled: Reconciled | None, error: Exception) -> None:
-        """Start or continue the series of a key. A recreated object starts a new one."""
+        """Start or continue the series of a key."""
         self._clock = asyncio.get_running_loop().time
         cause = "" if isinstance(error, RetryError) else _describe(error, reconciled)
-        failure = _Failure(self._clock(), reconciled, cause)
         earlier = self._failures.get(key)
-        if earlier is not None and earlier.uid == failure.uid:
-            failure = failure._replace(since=earlier.since)
-        self._failures[key] = failure
+        self._failures[key] = _Failure(self._clock() if earlier is None else earlier.since, reconciled, cause)
         if is_expected(error) and key not in self._warnings:
             # Such a failure is logged at INFO, so by default nothing would name the key for which the alert fires.
             loop = asyncio.get_running_loop()

@@ -81,6 +81,18 @@ async def test_recreated_object_starts_a_new_series_of_failures(server, gauge):
         assert (gauge("failing_keys"), round(gauge("oldest_failure_seconds"))) == (1, 10)
 
 
+async def test_invalid_replacement_ends_the_series_of_failures(server, gauge):
+    """When a failing object is replaced by an invalid one, it should no longer count as failing or get an Event."""
+    server.create(WEBSITES, website())
+    async with operating(server, raising({"a": KeyError()}), checks=CHECKS, manager=gauge.settings):
+        await asyncio.sleep(30)
+        server.delete(WEBSITES, "a", namespace="shop")
+        server.create(WEBSITES, website(refresh="1"))
+        await asyncio.sleep(100)
+        assert gauge("failing_keys") == 0
+        assert [event["reason"] for event in server.objects(EVENTS)] == ["Unreadable"]
+
+
 @pytest.mark.parametrize("finalizer", [FINALIZER, "example.test/former"])
 @pytest.mark.parametrize("refresh", ["1m", "1"], ids=["valid", "quarantined"])
 async def test_age_of_a_terminating_object_survives_a_restart(server, gauge, finalizer, refresh):
