@@ -312,7 +312,7 @@ class History:
         is_retried = isinstance(outcome, Exception) and not isinstance(outcome, TerminalError)
         self._retried_stage = _stage(obj) if is_retried else None
         if self._has_written and not self._has_broken_object:
-            self._earlier = self._current
+            self._earlier = self._unreached_contributions() | self._current
         self.parts = {write_id: part for write_id, part in self.parts.items() if write_id in self._earlier}
         self._current = {}
         self._has_written = False
@@ -324,6 +324,16 @@ class History:
             return ""
         self._back_off(obj, fights, backoff)
         return fights[0].description if self._repeats == _WARN_AT_REPEATS else ""
+
+    def _unreached_contributions(self) -> dict[WriteId, WriteRecord]:
+        """Return the fields that earlier shared applies hold, if the reconcile has made none, as after an early return.
+
+        The digests are dropped, because this reconcile may have undone those applies, and a repetition is then no fight.
+        Another shared apply ends the records, or they would grow without limit.
+        """
+        if any(record.held for record in self._current.values()):
+            return {}
+        return {write_id: WriteRecord(0, one.uid, held=one.held) for write_id, one in self._earlier.items() if one.held}
 
     def _back_off(self, obj: KubeObject | QuarantinedObject | None, fights: list[WriteFight], backoff: Backoff) -> None:
         now = _now()
