@@ -88,7 +88,7 @@ class Context:
     Attributes:
         key: The key being reconciled: `namespace/name`, `name` for a cluster-scoped object, or the name of a singleton.
         failures: The number of consecutive failed reconciles of this key before this one. The count restarts when the
-            object is recreated, when its deletion begins, and after a `TerminalError`.
+            object is recreated, quarantined or repaired, when its deletion begins, and after a `TerminalError`.
     """
 
     def __init__(self, run: ReconcileWriter, *, failures: int = 0) -> None:
