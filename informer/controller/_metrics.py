@@ -158,10 +158,9 @@ def observing_manager(registry: CollectorRegistry, name: str) -> Iterator[None]:
                 families.leader.remove(name)
 
 
-def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> None:
+def count_leader(registry: CollectorRegistry, name: str, change: int) -> None:
     """Add `change` to the leader gauge. It is a count, as a process may run a manager of this name for each cluster."""
-    if registry is not None:
-        families_of(registry).leader.labels(name).inc(change)
+    families_of(registry).leader.labels(name).inc(change)
 
 
 def write_counter(registry: CollectorRegistry, name: str) -> Callable[[object, str, str], None]:
