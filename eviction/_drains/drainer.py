@@ -164,7 +164,7 @@ class Drainer:
             argument, such a volume fails the node when the deadline expires or, if there is none, once no volume has
             detached for 120 s. None or 0 means no limit, and accepts no volume. However, if no volume is accepted and
             there is no deadline, an unreachable node with a volume fails at once, unless it has the taint
-            `node.kubernetes.io/out-of-service`.
+            `node.kubernetes.io/out-of-service`. A check of its volumes that fails is first retried for up to 120 s.
         strict: Also fail a node that has pods in `NodeProgress.left`, or pods or volumes that
             `skip_wait_for_delete_timeout` or `volume_timeout` would accept. If the caller may not list
             VolumeAttachments, the node fails before it is cordoned. Use this before you switch a machine off.

@@ -272,7 +272,9 @@ class NodeReader:
         if self.volumes is None:
             self.detached = True
             return
-        self.can_see_detach |= node.can_be_emptied  # a check that fails must not end the wait for an unreachable node
+        # A check that fails must not end the wait for an unreachable node at once, but must not make it endless either.
+        is_stalled = self.volumes_progressed_at + STALLED_SECONDS <= _now() + EARLY
+        self.can_see_detach = node.can_be_emptied or (self.can_see_detach and not is_stalled)
 
         # Prepare the report for the case that the requests fail, or that the deadline interrupts them.
         self.attached = self.attached or tuple(sorted(volume.name for volume in node.status.volumes_attached or ()))

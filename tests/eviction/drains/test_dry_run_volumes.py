@@ -151,6 +151,17 @@ async def test_failed_checks_only_delay_the_failure(server: Simulation, api: Any
     assert server.elapsed == pytest.approx(seconds)
 
 
+@pytest.mark.parametrize("unreachable_at", [0, 20, 200])
+async def test_failed_checks_end_an_unlimited_wait(server: Simulation, api: Any, unreachable_at: int) -> None:
+    """When every check of an unreachable node fails, it should fail after two minutes even with `volume_timeout=None`."""
+    server.attach(*server.nodes(1), "data", 0)
+    server.later(unreachable_at, server.report, "n0", "Unknown")
+    server.faults.add(match("list", ATTACHMENTS), INTERNAL_ERROR, times=None)
+    with pytest.raises(DrainError, match="1 volume still attached"):
+        await asyncio.wait_for(drain(api, "n0", volume_timeout=None), 600)
+    assert server.elapsed == pytest.approx(max(120, unreachable_at))
+
+
 @pytest.mark.parametrize(
     ("node", "options", "sent"),
     [
