@@ -496,7 +496,9 @@ class Drainer:
         reader = drain.reader
         drain.began_in_time |= not deadline.expired
         remaining = deadline.remaining()
-        state.deadline_at = math.inf if remaining is None else self._now() + remaining
+        deadline_at = math.inf if remaining is None else self._now() + remaining
+        # An expired deadline must not move along with the clock, or the last poll before it would be due again and again.
+        state.deadline_at = min(state.deadline_at, deadline_at) if remaining == 0 else deadline_at
         volume_wait = own_volume_wait or self._volume_wait
 
         if final_report := await self._read_if_due(reader, deadline, volume_wait):

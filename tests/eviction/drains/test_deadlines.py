@@ -9,7 +9,7 @@ import pytest
 from eviction import EvictionThrottle, Requeue, evict_node
 from informer.testing import faults, match
 
-from .observing import drainer_of, in_seconds
+from .observing import drainer_of, in_seconds, times_of
 from .simulation import NODES, PODS, TOLERATES
 from .test_commands import INTERNAL_ERROR
 
@@ -118,3 +118,17 @@ async def test_every_requeue_of_evict_node_carries_the_deadline(server, api):
     for node, pods, delay in [("a", blocked, 10), ("a", blocked, 10), ("b", free, 1)]:
         requeue = (await evict_node(api, node, pods, throttle=throttle, deadline=in_seconds(10))).requeue
         assert (requeue.delay, requeue.deadline_in) == pytest.approx((delay, 10))
+
+
+@pytest.mark.parametrize("obstacle", ["volume", "terminating pod"])
+async def test_extra_steps_after_the_deadline_do_not_hurry_the_polls(server, api, obstacle):
+    """When a node gets a step every three seconds long after its deadline, it should be read only once in 30 s."""
+    server.pod(*server.nodes(1), **({"detaches_after": 900} if obstacle == "volume" else {"stops_after": None}))
+    server.forbid(PODS, "watch")
+    deadline = in_seconds(60)
+    async with drainer_of(api) as drainer:
+        while server.elapsed < 700:
+            await drainer.step("n0", deadline=deadline, volume_timeout=0)
+            await asyncio.sleep(3)
+    reads = times_of(server, lambda request: request.path.endswith("/nodes/n0"))
+    assert sum(400 <= at < 700 for at in reads) == 10
