@@ -605,10 +605,10 @@ class Context:
                 unchanged and the call raises ValueError, except that `shared=True` without `adopt` adds its fields to
                 any object, as long as that overwrites no field of another manager. Such an apply does overwrite a
                 field that it has set since the operator started, or has in common with other reconciles, unless anyone
-                else had set that field too. It forgets those fields if a later reconcile makes only other shared
-                applies. The same rule protects another reconciled object's child. True is also required to become the
-                first owner of an object that has shared fields of other reconciles, and, with `owned=False`, to replace
-                the fields of another reconciled object's child.
+                else had set that field too. It forgets those fields if a later reconcile omits it, but makes another
+                shared apply or writes to the same object. The rule also protects another reconciled object's child.
+                True is also required to become the first owner of an object that has shared fields of other reconciles,
+                and, with `owned=False`, to replace the fields of another reconciled object's child.
             shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute
                 fields to one object. No owner reference is added. To remove this reconcile's fields again, apply a body
                 that has only a name. Such an apply never creates the object. If you switch an existing object to

@@ -57,3 +57,26 @@ async def test_field_that_the_operator_switches_on_and_off_is_no_fight(server, c
             await asyncio.sleep(5)
             server.patch(WEBSITES, "a", {"spec": {"on": on}}, namespace="shop")
     assert "keeps repeating a write" not in caplog.text
+
+
+@pytest.mark.parametrize("cache", CACHES)
+async def test_value_that_a_person_sets_after_the_operator_removed_its_own_stays(server, cache, caplog):
+    """When a patch has removed a shared field and a person has then set it, it should refuse to overwrite that value."""
+
+    async def reconcile(site, context):
+        if site["spec"]["on"]:
+            await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {"key": "ours"}}, shared=True)
+        else:
+            await context.patch_object(CONFIG_MAPS, "c", {"data": {"key": None}})
+
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"theirs": "1"}})
+    server.create(WEBSITES, website(on=True))
+    async with operating(server, reconcile, CACHES[cache]):
+        await asyncio.sleep(10)
+        server.patch(WEBSITES, "a", {"spec": {"on": False}}, namespace="shop")
+        await asyncio.sleep(10)
+        server.patch(CONFIG_MAPS, "c", {"data": {"key": "theirs"}}, namespace="shop")
+        server.patch(WEBSITES, "a", {"spec": {"on": True}}, namespace="shop")
+        await asyncio.sleep(10)
+    assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"theirs": "1", "key": "theirs"}
+    assert "shared=True may only add fields" in caplog.text

@@ -329,11 +329,17 @@ class History:
         """Return the fields that earlier shared applies hold, if the reconcile has made none, as after an early return.
 
         The digests are dropped, because this reconcile may have undone those applies, and a repetition is then no fight.
-        Another shared apply ends the records, or they would grow without limit.
+        Another shared apply ends the records, or they would grow without limit. Any other write ends the record of its
+        object, because it may have removed the fields, which someone else may then set.
         """
         if any(record.held for record in self._current.values()):
             return {}
-        return {write_id: WriteRecord(0, one.uid, held=one.held) for write_id, one in self._earlier.items() if one.held}
+        written = {write_id[:2] for write_id in self._current}
+        return {
+            write_id: WriteRecord(0, one.uid, held=one.held)
+            for write_id, one in self._earlier.items()
+            if one.held and write_id[:2] not in written
+        }
 
     def _back_off(self, obj: KubeObject | QuarantinedObject | None, fights: list[WriteFight], backoff: Backoff) -> None:
         now = _now()
