@@ -13,11 +13,10 @@ import re
 import sys
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from datetime import date, datetime
 from functools import partial
 from importlib import import_module
-from types import SimpleNamespace
+from types import CellType, FunctionType, SimpleNamespace
 from typing import Any, Literal, Optional, TypeGuard
 
 import attrs
@@ -156,9 +155,7 @@ def hint_and_owner(cls: type, name: str, local_classes: Mapping[str, type]) -> t
             annotations = _annotations(owner)
             if name in annotations:
                 scope = _scope(owner, local_classes)
-                if text := _text_with_hidden_type(owner, name, vars(builtins) | scope):
-                    with suppress(NameError):  # the text cannot see the local names of a function
-                        return resolve(text, scope), owner
+                annotations = _with_hidden_types(owner, annotations, vars(builtins) | scope)
                 return resolve(annotations[name], scope), owner
         except Exception as error:  # noqa: BLE001 - a hint can be any expression
             raise TypeError(
@@ -168,19 +165,28 @@ def hint_and_owner(cls: type, name: str, local_classes: Mapping[str, type]) -> t
     return Any, cls
 
 
-def _text_with_hidden_type(cls: type, name: str, scope: Mapping[str, Any]) -> str | None:
-    """Return the text of an annotation if it names a type that an attribute or a method of its class hides.
+def _with_hidden_types(cls: type, annotations: Mapping[str, Any], scope: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Evaluate the annotations of a class again if they name a type that one of its attributes or methods hides.
 
     Python looks in the class first, so it evaluates the type in `date: Optional[date] = None` to `Optional[None]`.
     """
-    code = getattr(cls.__annotate__, "__code__", None)
-    members = {one: vars(cls)[one] for one in getattr(code, "co_names", ()) if one in vars(cls)}
-    hiding = (one for one, member in members.items() if one in _annotations(cls) or hasattr(member, "__get__"))
-    hidden = {one for one in hiding if isinstance(scope.get(one), type)}
+    annotate = cls.__annotate__
+    if not isinstance(annotate, FunctionType) or "__classdict__" not in annotate.__code__.co_freevars:
+        return annotations
+    cells = dict(zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True))
+    members = cells["__classdict__"].cell_contents  # the namespace in which Python looks first (PEP 649)
+
+    def hides_a_type(name: str, member: Any) -> bool:
+        if isinstance(member, type) or typing.get_origin(member):
+            return False  # the class has its own type of that name
+        return isinstance(scope.get(name), type) and (name in annotations or hasattr(member, "__get__"))
+
+    hidden = {name for name in annotate.__code__.co_names if name in members and hides_a_type(name, members[name])}
     if not hidden:
-        return None
-    text = annotationlib.get_annotations(cls, format=annotationlib.Format.STRING)[name]
-    return text if hidden.intersection(compile(text, "<annotation>", "eval").co_names) else None
+        return annotations
+    cells["__classdict__"] = CellType({name: member for name, member in members.items() if name not in hidden})
+    unhidden = FunctionType(annotate.__code__, annotate.__globals__, closure=(*cells.values(),))
+    return annotationlib.call_annotate_function(unhidden, annotationlib.Format.FORWARDREF, owner=cls)
 
 
 def _scope(cls: type, local_classes: Mapping[str, type]) -> dict[str, Any]:

@@ -171,3 +171,42 @@ def test_attribute_named_like_a_type_may_hold_a_local_class():
         list: list[Inner]
 
     assert read(Outer, {"list": [{"size": 1}]}) == Outer([Inner(1)])
+
+
+@each_kind
+def test_any_expression_may_be_beside_an_attribute_named_like_a_type(decorate, base):
+    """When an attribute has the name of its type, it should read annotations with an f-string, a lambda or a constant."""
+    letters = "a-z"
+
+    @decorate
+    class Window(base):
+        MAX: ClassVar[int] = 1
+        name: Annotated[str, msgspec.Meta(pattern=f"^[{letters}]+$")]
+        date: Annotated[date, lambda day: day.isoformat()]
+        holidays: Annotated[list[date], msgspec.Meta(max_length=MAX)]
+
+    valid = {"name": "a", "date": "2030-01-31", "holidays": []}
+    assert read(Window, valid).date == date(2030, 1, 31)
+    invalid = valid | {"name": "A", "holidays": ["2030-01-01", "2030-01-02"]}
+    assert named(Window, invalid) == [("name", '"A"'), ("holidays", "[...]")]
+
+
+class Entry(msgspec.Struct):
+    other: int = 0
+
+
+@each_kind
+def test_own_types_take_precedence_over_those_of_the_module(decorate, base):
+    """When a local class or a class's alias has the name of a class of the module, it should read the nearer one."""
+
+    @decorate
+    class Entry(base):
+        size: int
+
+    @decorate
+    class Outer(base):
+        date: ClassVar = Literal["today"]
+        day: date
+        list: list[Entry]
+
+    assert read(Outer, {"day": "today", "list": [{"size": 1}]}) == Outer("today", [Entry(1)])
