@@ -279,8 +279,9 @@ class ShapeBuilder:
         site.refuse_pydantic_metadata(hint)
         for info in _nested_types(msgspec.inspect.type_info(hint), set()):
             if isinstance(info, _CLASSES_READ_BY_MSGSPEC):
+                cls = get_origin(info.cls) or info.cls
                 for field in info.fields:
-                    site.refuse_pydantic_metadata(classes.hint_and_owner(info.cls, field.name, {})[0])
+                    site.refuse_pydantic_metadata(classes.hint_and_owner(cls, field.name, {})[0])
             if isinstance(info, msgspec.inspect.DataclassType):
                 raise TypeError(
                     f"{info.cls.__name__} cannot be used inside a tuple or as a dict key; use a list or a class instead"

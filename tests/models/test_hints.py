@@ -622,3 +622,14 @@ def test_frozendict_holds_classes_and_durations():
     """When a `frozendict` has classes or durations in it, it should read them by Go's rules."""
     found = read(holder(frozendict[Duration, Box[timedelta]]), {"it": {"1s": {"it": "10m"}}}).it
     assert (type(found), found) == (frozendict, {timedelta(seconds=1): Box(timedelta(minutes=10))})
+
+
+def test_generic_named_tuple_is_read():
+    """When a `NamedTuple` has a type argument, it should read its items as that type."""
+
+    class Range[T](NamedTuple):
+        low: T
+        high: T
+
+    assert read(holder(Range[int]), {"it": [1, 2]}).it == Range(1, 2)
+    assert named(holder(Range[int]), {"it": [1, "2"]}) == [("it", "[...]")]
