@@ -253,6 +253,26 @@ async def test_two_operators_agree_on_the_marker(scene: Scene, cache: Any, first
         await parents.run("a", lambda context: context.delete(CONFIG_MAPS, "c"))  # the common marker is evidence too
 
 
+@every_cache
+async def test_former_adopter_keeps_the_marker(scene: Scene, cache: Any) -> None:
+    """When a second operator has adopted an unowned object and then omits `adopt`, the two should not fight."""
+    async with AsyncExitStack() as stack:
+        applies = []
+        for name in ("one", "two"):
+            settings = InformerOptions(registry=CollectorRegistry())
+            manager = Manager(
+                name, api=scene.api, leader_election=False, port=None, handle_signals=False, options=settings
+            )
+            await manager.start()
+            stack.push_async_callback(manager.stop)
+            await manager.factory.informer(CONFIG_MAPS, namespace=scene.namespace, **cache).wait_for_sync()
+            parents = Stepped(manager, scene, scene.parents, "parents")
+            await parents.apply("a", CONFIG_MAPS, with_data(**{name: "1"}), owned=False, adopt=name == "two")
+            applies.append(partial(parents.apply, "a", CONFIG_MAPS, with_data(**{name: "2"}), owned=False))
+        versions = [(await apply()).resource_version for apply in applies * 3]
+    assert len(set(versions)) == 2
+
+
 async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:
     """When a filled placeholder lacks the marker, the apply should raise until a person has handed the object over."""
     await scene.apply("a", CONFIG_MAPS, labelled(inject="1"), owned=False)
