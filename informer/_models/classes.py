@@ -179,9 +179,12 @@ def _with_hidden_types(cls: type, annotations: Mapping[str, Any], scope: Mapping
     def hides_a_type(name: str, member: Any) -> bool:
         if isinstance(member, type) or typing.get_origin(member):
             return False  # the class has its own type of that name
+        # A decorator may have removed a default after it had hidden the type. The annotation then lacks that type.
+        if name not in members and scope.get(name) in declarations.parts(annotations.get(name)):
+            return False
         return isinstance(scope.get(name), type) and (name in annotations or hasattr(member, "__get__"))
 
-    hidden = {name for name in annotate.__code__.co_names if name in members and hides_a_type(name, members[name])}
+    hidden = {name for name in annotate.__code__.co_names if hides_a_type(name, members.get(name))}
     if not hidden:
         return annotations
     cells["__classdict__"] = CellType({name: member for name, member in members.items() if name not in hidden})

@@ -124,6 +124,33 @@ def test_attribute_may_have_the_name_of_its_type(decorate, base):
     assert named(Window, {"start": "2030-01-31", "date": "x"}) == [("date", '"x"')]
 
 
+@pytest.mark.parametrize(
+    ("decorate", "default"),
+    [(attrs.define(slots=False), None), (dataclasses.dataclass, dataclasses.field(default_factory=date.today))],
+    ids=["attrs without slots", "dataclass with a factory"],
+)
+def test_removed_default_does_not_hide_a_type(decorate, default):
+    """When a decorator removes the default of an attribute with the name of its type, it should read that type."""
+
+    @decorate
+    class Window:
+        date: Optional[date] = default  # noqa: UP045 - unlike `None | None`, this evaluates without an error
+
+    assert read(Window, {"date": "2030-01-31"}) == Window(date(2030, 1, 31))
+    assert named(Window, {"date": "x"}) == [("date", '"x"')]
+
+
+def test_changed_annotation_is_kept_if_nothing_hid_its_type():
+    """When a program changes the annotation of a required attribute named like its type, it should read the new type."""
+
+    @dataclasses.dataclass
+    class Window:
+        date: date
+
+    Window.__annotations__["date"] |= None
+    assert read(Window, {"date": None}) == Window(None)
+
+
 @each_kind
 def test_property_may_have_the_name_of_a_type(decorate, base):
     """When a property has the name of an attribute's type, it should read that type."""
