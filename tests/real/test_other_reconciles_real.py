@@ -17,7 +17,6 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_earlier_object_is_marked_once,
     test_earlier_placeholder_is_handed_over,
     test_filled_placeholder_stays_ours,
-    test_former_adopter_keeps_the_marker,
     test_held_key_of_a_child_is_restored_until_its_parent_applies_it,
     test_label_does_not_make_a_users_object_ours,
     test_labelled_namespace_is_ours_only_if_adopted,

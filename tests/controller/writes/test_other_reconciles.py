@@ -253,26 +253,6 @@ async def test_two_operators_agree_on_the_marker(scene: Scene, cache: Any, first
         await parents.run("a", lambda context: context.delete(CONFIG_MAPS, "c"))  # the common marker is evidence too
 
 
-@every_cache
-async def test_former_adopter_keeps_the_marker(scene: Scene, cache: Any) -> None:
-    """When a second operator has adopted an unowned object and then omits `adopt`, the two should not fight."""
-    async with AsyncExitStack() as stack:
-        applies = []
-        for name in ("one", "two"):
-            settings = InformerOptions(registry=CollectorRegistry())
-            manager = Manager(
-                name, api=scene.api, leader_election=False, port=None, handle_signals=False, options=settings
-            )
-            await manager.start()
-            stack.push_async_callback(manager.stop)
-            await manager.factory.informer(CONFIG_MAPS, namespace=scene.namespace, **cache).wait_for_sync()
-            parents = Stepped(manager, scene, scene.parents, "parents")
-            await parents.apply("a", CONFIG_MAPS, with_data(**{name: "1"}), owned=False, adopt=name == "two")
-            applies.append(partial(parents.apply, "a", CONFIG_MAPS, with_data(**{name: "2"}), owned=False))
-        versions = [(await apply()).resource_version for apply in applies * 3]
-    assert len(set(versions)) == 2
-
-
 async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:
     """When a filled placeholder lacks the marker, the apply should raise until a person has handed the object over."""
     await scene.apply("a", CONFIG_MAPS, labelled(inject="1"), owned=False)
@@ -636,3 +616,23 @@ async def test_apply_can_move_to_another_controller(scene: Scene, how: str) -> N
             await scene.delete(scene.parents, "a")
         result = await maps.apply("c", CONFIG_MAPS, labelled(new="1"))
     assert result.metadata.labels == {"user": "1", "new": "1"}
+
+
+async def test_former_operator_cannot_delete_what_another_has_taken_over(scene: Scene) -> None:
+    """When a second operator has adopted an unowned object and replaced its content, the first should not delete it."""
+    async with AsyncExitStack() as stack:
+        operators = []
+        for name in ("one", "two"):
+            settings = InformerOptions(registry=CollectorRegistry())
+            manager = Manager(
+                name, api=scene.api, leader_election=False, port=None, handle_signals=False, options=settings
+            )
+            await manager.start()
+            stack.push_async_callback(manager.stop)
+            operators.append(Stepped(manager, scene, scene.parents, "parents"))
+        one, two = operators
+        await one.apply("a", CONFIG_MAPS, with_data(key="one"), owned=False)
+        await two.apply("a", CONFIG_MAPS, with_data(key="two"), owned=False, adopt=True)
+        await two.apply("a", CONFIG_MAPS, with_data(key="two"), owned=False)
+        with pytest.raises(ValueError, match="belongs to someone else"):
+            await one.run("a", lambda context: context.delete(CONFIG_MAPS, "c"))

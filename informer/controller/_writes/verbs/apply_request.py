@@ -39,7 +39,9 @@ def applied_body(
         del metadata["ownerReferences"]
     body = {**spec.body, "metadata": metadata}
     would_leave_no_trace = spec.mode.claims_object and not owners and sets_no_field(body)
-    if would_leave_no_trace or _needs_marker(reconcile, spec, base) or _marks_reconciled_kind(reconcile, spec, base):
+    if would_leave_no_trace or _needs_marker(reconcile, spec, base):
+        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
+    elif _marks_reconciled_kind(reconcile, spec, base):
         # Keep the value of another operator, which would restore it after each of our applies. Both then own the marker.
         stored = base.metadata.annotations.get(MARKER_ANNOTATION) if base else None
         value = stored or reconcile.writer.name
