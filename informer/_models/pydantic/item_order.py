@@ -27,9 +27,7 @@ def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[
     own, target = _as_json(items), _as_json(written)
     if target is None or own == target or _keeps_the_order(items, written, write):
         return by_position
-    forms = own if _has_same_items(own, target) else _as_json(items, exclude_none=True)
-    if not _has_same_items(forms, target):
-        forms = _as_json([_form(item, write) for item in items])
+    forms = _forms_like(target, own, items, write)
     if forms is None:
         return by_position
     pairs = pair_items(target, forms)
@@ -77,6 +75,16 @@ def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[Any
 
     rewritten = {key for (key, _), _count in values(one).items() ^ values(other).items()}
     return [[{key: item[key] for key in item.keys() - rewritten} for item in items] for items in (one, other)]
+
+
+def _forms_like(target: list[Any], own: list[Any] | None, items: Sequence[Any], write: Write) -> list[Any] | None:
+    """Return the items as `target` spells them. The serializer is called for each item only if it has rewritten some."""
+    if _has_same_items(own, target):
+        return own
+    without_nulls = _as_json(items, exclude_none=True)
+    if _has_same_items(without_nulls, target):
+        return without_nulls
+    return _as_json([_form(item, write) for item in items])
 
 
 def _has_same_items(one: list[Any] | None, other: list[Any]) -> bool:

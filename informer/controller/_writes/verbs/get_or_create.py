@@ -48,9 +48,9 @@ class GetOrCreate(Apply):
 
     async def _may_hide_other_parent(self) -> bool:
         current = self.reconcile.observed.newest_if_current(self.resource, self.key)
-        wanted = await self.wanted_owners(self.body)
         if current is None or entries(current):
             return False
+        wanted = await self.wanted_owners(self.body)
         return await adoption.reuse_depends_on_managers(self.reconcile, current, wanted)
 
     async def choose_base(self) -> None:
