@@ -9,6 +9,18 @@ from informer.controller import Condition
 from tests.controller.operating import CACHES, CONFIG_MAPS, WEBSITES, operating, website
 
 
+def switching(key, value):
+    """Return a reconcile function that applies a shared key while `spec.on` is true, and otherwise patches it away."""
+
+    async def reconcile(site, context):
+        if site["spec"]["on"]:
+            await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {key: value}}, shared=True)
+        else:
+            await context.patch_object(CONFIG_MAPS, "c", {"data": {key: None}})
+
+    return reconcile
+
+
 @pytest.mark.parametrize("cache", CACHES)
 @pytest.mark.parametrize("ttl", ["0s", "1"], ids=["early return", "quarantine"])
 async def test_edit_is_reverted_after_calls_that_only_wrote_the_status(server, cache, ttl):
@@ -43,13 +55,7 @@ async def test_edit_is_reverted_after_calls_that_only_wrote_the_status(server, c
 
 async def test_field_that_the_operator_switches_on_and_off_is_no_fight(server, caplog):
     """When a shared apply and a patch that removes its field take turns as a spec changes, it should report no fight."""
-
-    async def reconcile(site, context):
-        if site["spec"]["on"]:
-            await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {"ours": "1"}}, shared=True)
-        else:
-            await context.patch_object(CONFIG_MAPS, "c", {"data": {"ours": None}})
-
+    reconcile = switching("ours", "1")
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"theirs": "1"}})
     server.create(WEBSITES, website(on=True))
     async with operating(server, reconcile, CACHES["cached"]):
@@ -62,13 +68,7 @@ async def test_field_that_the_operator_switches_on_and_off_is_no_fight(server, c
 @pytest.mark.parametrize("cache", CACHES)
 async def test_value_that_a_person_sets_after_the_operator_removed_its_own_stays(server, cache, caplog):
     """When a patch has removed a shared field and a person has then set it, it should refuse to overwrite that value."""
-
-    async def reconcile(site, context):
-        if site["spec"]["on"]:
-            await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {"key": "ours"}}, shared=True)
-        else:
-            await context.patch_object(CONFIG_MAPS, "c", {"data": {"key": None}})
-
+    reconcile = switching("key", "ours")
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"theirs": "1"}})
     server.create(WEBSITES, website(on=True))
     async with operating(server, reconcile, CACHES[cache]):
