@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from informer._core.constant_reasons import is_declared_safe
 from informer._core.quoting import MASK, random_words
 
 # `user:password`. A string may be invalid just because its password has a slash, a space or an `@`, so the password
@@ -85,6 +86,8 @@ def mask_url_tokens(text: str) -> str:
 
 def mask_message(message: str) -> str:
     """Return an exception's message without credentials, and without the dicts, lists and instances that it quotes."""
+    if is_declared_safe(message):
+        return message
     message = _PYDANTIC_INPUT.sub(MASK, mask_credentials(message)[:_MESSAGE_CHARACTERS])
     found = _CONTAINER.search(message)
     if found is None:

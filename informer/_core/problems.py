@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable
-from typing import Final, Literal, get_args
+from collections.abc import Generator, Iterable
+from itertools import islice
+from typing import Final, Literal, LiteralString, get_args
 
 from attrs import evolve, field, frozen
 
 from informer._core.arguments import require_iterable, require_string
+from informer._core.constant_reasons import constant, declare_safe, is_declared_safe
 from informer._core.credential_patterns import mask_credentials, mask_url_tokens
 from informer._core.masking import HiddenStrings
 from informer._core.quoting import MASK, may_quote_key, quote_json
@@ -21,6 +23,7 @@ JSON_TYPES: Final[tuple[JsonType, ...]] = get_args(JsonType.__value__)
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
 HIDDEN_KEY = "a patch would quote its key, which may be secret; use kubectl edit"
 SECRET_REASON = "the value is refused (not shown: it is secret)"  # noqa: S105 - not a password
+QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 # The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
 # fix commands need no escaping.
@@ -30,6 +33,10 @@ A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"
 A_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z"
 A_MICRO_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
 FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
+
+MAX_PROBLEMS = 100
+"""How many problems are kept for one object. Building one for each of 300,000 items would block the event loop."""
+MORE_PROBLEMS = constant("and more problems")
 
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
@@ -47,6 +54,14 @@ def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
     if len(text) <= limit and len(head) <= limit:
         return head
     return f"{head[:limit]}... ({len(text)} characters)"
+
+
+def first_findings[T](findings: Iterable[T]) -> list[T]:
+    """Return the first `MAX_PROBLEMS` findings, and one more if there is one. A generator that is left over is closed."""
+    first = [*islice(findings, MAX_PROBLEMS + 1)]
+    if len(first) > MAX_PROBLEMS and isinstance(findings, Generator):
+        findings.close()
+    return first
 
 
 def _path(parts: Iterable[str | int]) -> Path:
@@ -90,7 +105,26 @@ def _short_reason(text: str) -> str:
 
 def _masked_reason(text: str) -> str:
     require_string("each of reason, expected and no_command", text)
-    return _short_reason(mask_url_tokens(mask_credentials(text)))
+    return _short_reason(text if is_declared_safe(text) else mask_url_tokens(mask_credentials(text)))
+
+
+def safe_reason(text: LiteralString, /) -> str:
+    """Declare that the owner of an invalid object may read a reason, in `safe_summary` and in the Event.
+
+    Write `raise ValueError(safe_reason("must be odd"))` in a validator, or pass the result as the reason of a `Problem`.
+    The reason is recognized by its text, so a longer text that contains it is not shown. The reason of a secret field
+    or of a sensitive resource stays hidden, and so does a reason that repeats the problem's hidden value.
+
+    Args:
+        text: The whole reason, of at most 400 characters. Never format it with a value from an object, because everyone
+            who may read Events can see it. A type checker such as Pyright enforces that.
+
+    Returns:
+        The same text.
+    """
+    require_string("text", text)
+    declare_safe(text, _short_reason(text))
+    return text
 
 
 @frozen

@@ -18,13 +18,23 @@ from informer._core._base_errors import ContentNotKeptError
 from informer._core.arguments import require_instance, require_string
 from informer._core.constant_reasons import is_constant
 from informer._core.objects import KubeObject, ObjectMeta
-from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
+from informer._core.problems import (
+    MORE_PROBLEMS,
+    QUOTES_A_SECRET,
+    SECRET_REASON,
+    KnownBadProblem,
+    Problem,
+    concealed,
+    excerpt,
+)
 from informer._core.resource import Resource, require_resource
 
 _SHOWN = 10
 _FINALIZERS = 5
 _FINALIZER = 100
 _HIDDEN = "the value is refused (not shown: the resource is sensitive)"
+_NOT_IN_LOG = frozenset({_HIDDEN, SECRET_REASON, QUOTES_A_SECRET})
+_SEE_LOG = "the operator's log has the reason"
 
 
 @define(eq=False)
@@ -115,7 +125,8 @@ class QuarantinedObject:
         """The first ten invalid fields in one line that quotes no value, for a status, an Event or a notification.
 
         It names each field and what is expected there. It gives a reason only if that is a fixed text of this library,
-        such as `not a duration: missing unit`, because any other reason may quote the object.
+        such as `not a duration: missing unit`, or has passed through `safe_reason`, because any other reason may quote
+        the object. If it can give neither, it says that the operator's log has the reason.
         """
         return summarize_safely(self.problems)
 
@@ -169,7 +180,8 @@ def summarize(problems: Sequence[Problem], describe: Callable[[Problem], str]) -
     """Describe the first problems in one line, and count the others."""
     shown = [*map(describe, problems[:_SHOWN])]
     if len(problems) > _SHOWN:
-        shown.append(f"and {len(problems) - _SHOWN} more")
+        is_count_known = problems[-1].reason != MORE_PROBLEMS
+        shown.append(f"and {len(problems) - _SHOWN} more" if is_count_known else MORE_PROBLEMS)
     return "; ".join(shown)
 
 
@@ -186,14 +198,17 @@ def summarize_safely(problems: Sequence[Problem], *, with_reasons: bool = True) 
 def _describe_safely(problem: Problem, *, with_reason: bool) -> str:
     if isinstance(problem, KnownBadProblem):
         return problem.reason  # it comes from the program
+    shows_reason = with_reason and is_constant(problem.reason)
     if not problem.path:
-        return "the operator's log has the reason"
+        return problem.reason if shows_reason else _SEE_LOG
     text = f"{excerpt(problem.path_text)} is {'invalid' if problem.value else 'missing or invalid'}"
-    if with_reason and is_constant(problem.reason):
+    if shows_reason:
         text += f": {problem.reason}"
     if problem.expected and problem.expected_is_constant:
-        text += f" (expected: {problem.expected})"
-    return text
+        return f"{text} (expected: {problem.expected})"
+    if shows_reason or not with_reason or problem.reason in _NOT_IN_LOG:
+        return text
+    return f"{text} ({_SEE_LOG})"
 
 
 def same_for_handlers(old: QuarantinedObject, new: QuarantinedObject) -> bool:

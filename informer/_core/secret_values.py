@@ -8,13 +8,12 @@ from itertools import pairwise
 from typing import Any
 
 from informer._core.masking import MIN_CHARACTERS, spellings_of
-from informer._core.problems import SECRET_REASON, Path, Problem, as_secret, concealed, masked_path
+from informer._core.problems import QUOTES_A_SECRET, SECRET_REASON, Path, Problem, as_secret, concealed, masked_path
 from informer._core.quoting import MASK
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
 _LENGTHS = range(MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
-_QUOTES_A_SECRET = "the value is refused (the reason is not shown: it may quote a secret)"  # noqa: S105
 
 
 def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, Any]]) -> list[Problem]:
@@ -40,7 +39,7 @@ def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, A
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
         if spellings and problem.reason != SECRET_REASON and search.may_quote(problem.reason):
-            return concealed(problem, problem.value, _QUOTES_A_SECRET)
+            return concealed(problem, problem.value, QUOTES_A_SECRET)
         return problem
 
     return [*map(hidden, problems)]

@@ -13,7 +13,7 @@ from informer._codec.fields import Projection
 from informer._core.arguments import describe_argument
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
-from informer._core.problems import KnownBadProblem, Path, Problem
+from informer._core.problems import MAX_PROBLEMS, MORE_PROBLEMS, KnownBadProblem, Path, Problem, first_findings
 from informer._degraded.identity import with_identity_of
 from informer._degraded.other_fields import without_other_fields
 from informer._models import decode_errors, secret_fields
@@ -22,9 +22,6 @@ from informer.checks._crd_schema import SchemaCheck, without_passwords
 from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks, parsed
 from informer.checks._known_bad_keys import KnownBadKeys
 
-# The maximum number of problems that are kept for one object; the rest are only counted. A map can have 100,000 invalid
-# values.
-_MOST = 100
 _WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
 
 
@@ -94,10 +91,11 @@ class Validator:
             for position, found in sorted(findings.items()):
                 check = self._checks[position]
                 problems += found
-                harmless += [problem for problem in found[:_MOST] if _quotes_no_other_field(check, problem)]
+                harmless += [problem for problem in found if _quotes_no_other_field(check, problem)]
                 refusals[f"{_name(check)} refuses them"] += 1
             problems = self._without_secrets_of_model(problems, obj)
         value: object = obj
+        undecodable: Sequence[Problem] = ()
         if (decode := self.decode) is not None:
             try:
                 value = with_identity_of(obj, decode(obj))
@@ -105,10 +103,14 @@ class Validator:
                 raise
             except UnfitError as error:
                 refusals[f"model={error.model} refuses them"] += 1
-                _merge(problems, error.problems)
+                undecodable = first_findings(error.problems)
+                _merge(problems, undecodable)
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
                 refusals[f"decode={_name(self.decode)} refuses them"] += 1
-                _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj)))
+                undecodable = first_findings(
+                    decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj))
+                )
+                _merge(problems, undecodable)
                 if secrets := secret_fields.of_decoder(error):
                     problems = secrets.hide(problems, obj.raw)
             else:
@@ -118,7 +120,10 @@ class Validator:
                 if value is None:  # probably a missing `return`; caching None would break every handler
                     refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
-        return value, problems and _bounded(self._without_passwords(problems, obj)), harmless
+        if not problems:
+            return value, problems, harmless
+        is_cut_short = any(len(found) > MAX_PROBLEMS for found in (*findings.values(), undecodable))
+        return value, _bounded(self._without_passwords(problems, obj), is_cut_short=is_cut_short), harmless
 
     def _checks_to_run(self, obj: KubeObject) -> Iterator[tuple[int, Check]]:
         """Yield the checks that may reject an object, each with its position in the caller's list.
@@ -170,7 +175,7 @@ def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
     result: Iterable[Problem] = ()
     try:
         result = check(obj)
-        found = list(result)
+        found = first_findings(result)
     except MemoryError:
         raise
     except RecursionError:
@@ -178,7 +183,7 @@ def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
     except Exception as error:  # noqa: BLE001 - whatever a check raises is about this one object
         hint = "" if isinstance(result, Iterable) else _WHAT_TO_RETURN
         return [Problem((), "", f"{_name(check)} raised {decode_errors.describe_bug(error)}{hint}")]
-    if all(isinstance(problem, Problem) for problem in found):
+    if not found or all(isinstance(problem, Problem) for problem in found):
         return found
     return [Problem((), "", f"{_name(check)} must return problems and returned something else{_WHAT_TO_RETURN}")]
 
@@ -198,11 +203,12 @@ def _prefixes(path: Path) -> list[Path]:
     return [path[:length] for length in range(len(path) + 1)]
 
 
-def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:
+def _bounded(problems: Sequence[Problem], *, is_cut_short: bool) -> Sequence[Problem]:
+    """Return the first different problems, and a last entry if there are more, or if a search for them was cut short."""
     different = list(dict.fromkeys(problems))
-    if len(different) <= _MOST:
+    if len(different) <= MAX_PROBLEMS and not is_cut_short:
         return different
-    return [*different[:_MOST], Problem((), "", f"and {len(different) - _MOST} more problems")]
+    return [*different[:MAX_PROBLEMS], Problem((), "", MORE_PROBLEMS)]
 
 
 def _refuse_coroutine_function(function: object, role: str) -> None:

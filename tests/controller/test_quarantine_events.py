@@ -86,7 +86,7 @@ def own_check(reason, **options):
     [
         (checks.FieldCheck("spec.ttl", bytes.decode, "a time"), "spec.ttl is invalid (expected: a time)"),
         (own_check("soon is wrong", expected_is_constant=True), "spec.ttl is invalid (expected: a time)"),
-        (own_check("not a duration: missing unit in soon"), "spec.ttl is invalid"),
+        (own_check("not a duration: missing unit in soon"), "spec.ttl is invalid (the operator's log has the reason)"),
         (lambda obj: int(obj["spec"]["ttl"]), "the operator's log has the reason"),
     ],
     ids=["FieldCheck", "expected_is_constant", "extended constant", "exception"],

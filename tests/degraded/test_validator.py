@@ -10,6 +10,7 @@ import pytest
 from informer import checks
 from informer._core.objects import KubeObject
 from informer._core.problems import Problem
+from informer._core.quarantined import summarize_safely
 from informer._core.resource import Resource
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.validator import Validator
@@ -193,13 +194,36 @@ def test_decode_that_returns_none_quarantines_the_object() -> None:
     assert Validator([], lambda obj: 0)(BAD) == (0, []), "what is only falsy is a value"
 
 
-def test_very_many_problems_are_counted():
-    """When an object has 1,000 invalid fields, `Validator` should report 100 of them, followed by "and 900 more
-    problems".
-    """
-    _, problems = Validator([lambda obj: (Problem(("spec", "l", i), "0", "no") for i in range(1000))], None)(BAD)
-    assert len(problems) == 101
-    assert problems[-1].reason == "and 900 more problems"
+def test_search_for_problems_ends_after_the_101st():
+    """When a check would yield 1,000 problems, it should be closed after 101, and the last entry should say so."""
+    built = []
+    closed = []
+
+    def numbered():
+        try:
+            for index in range(1000):
+                built.append(index)
+                yield Problem(("spec", "l", index), "0", "no")
+        finally:
+            closed.append(True)
+
+    generator = numbered()  # this reference keeps it from being closed by the garbage collector
+    _, problems = Validator([lambda obj: generator], None)(BAD)
+    assert (len(built), closed) == (101, [True])
+    assert [problem.reason for problem in problems] == ["no"] * 100 + ["and more problems"]
+    assert summarize_safely(problems).endswith("has the reason); and more problems")
+
+
+def test_repeated_problems_do_not_conceal_that_the_search_was_cut_short():
+    """When the first 101 problems of a check are equal, it should report one of them, and say that there are more."""
+    _, problems = Validator([lambda obj: [Problem(("spec",), "0", "no")] * 101], None)(BAD)
+    assert [problem.reason for problem in problems] == ["no", "and more problems"]
+
+
+def test_two_checks_with_the_same_100_problems_have_no_more():
+    """When two checks each find the same 100 problems, it should report those, and no further entry."""
+    found = [Problem(("spec", "l", index), "0", "no") for index in range(100)]
+    assert Validator([lambda obj: found, lambda obj: found], None)(BAD)[1] == found
 
 
 def test_object_containing_nan_is_reported_as_invalid_json():
