@@ -12,9 +12,9 @@ import logging
 import math
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from contextvars import Context
 from typing import Any, Final
-
-from attrs import define, field
+from weakref import WeakMethod
 
 from eviction._drains.send.requests import Client, Failures
 from informer._cache.handlers import Registration
@@ -43,7 +43,6 @@ def pod_field_selectors(nodes: Collection[str] | None, pool_size: float) -> list
     return ["spec.nodeName!="]
 
 
-@define(eq=False)
 class OptionalWatch:
     """The informers of one resource, which are created once the API server has permitted a list and a watch.
 
@@ -52,7 +51,8 @@ class OptionalWatch:
         versions: The resource in each supported API version. The first version that the API server serves is used.
         field_selectors: One selector for each informer.
         decode: Decodes an object for the informers.
-        on_change: Handles the changes that the informers report.
+        on_change: The method that handles the changes that the informers report. The watch does not keep that method's
+            object alive, and closes itself when the object is garbage-collected.
         benefit: The end of the warning "with the right to list and watch <resource>, ...".
 
     Attributes:
@@ -60,18 +60,28 @@ class OptionalWatch:
         retry_at: When `start` may next try to create them. Infinity once they exist, and after `close`.
     """
 
-    _factory: InformerFactory
-    _versions: Sequence[Resource]
-    _field_selectors: Sequence[str]
-    _decode: Callable[[KubeObject], Any]
-    _on_change: Callable[[Change[Any]], None]
-    _benefit: str
-    informers: list[SharedInformer[Any]] = field(factory=list, init=False)
-    retry_at: float = field(default=-math.inf, init=False)
-    _handlers: list[Registration] = field(factory=list, init=False)
-    _failures: Failures = field(factory=Failures, init=False)
-    _warned: bool = field(default=False, init=False)
-    _lock: asyncio.Lock = field(factory=asyncio.Lock, init=False)
+    def __init__(
+        self,
+        factory: InformerFactory,
+        versions: Sequence[Resource],
+        field_selectors: Sequence[str],
+        decode: Callable[[KubeObject], Any],
+        on_change: Callable[[Change[Any]], None],
+        benefit: str,
+    ) -> None:
+        self._factory = factory
+        self._versions = versions
+        self._field_selectors = field_selectors
+        self._decode = decode
+        self._on_change = WeakMethod(on_change, self._on_collected)
+        self._benefit = benefit
+        self.informers: list[SharedInformer[Any]] = []
+        self.retry_at = -math.inf
+        self._handlers: list[Registration] = []
+        self._failures = Failures()
+        self._warned = False
+        self._lock = asyncio.Lock()
+        self._loop = asyncio.get_running_loop()
 
     @property
     def is_live(self) -> bool:
@@ -113,6 +123,21 @@ class OptionalWatch:
             self.informers = []
             self._handlers = []
 
+    def _handle(self, change: Change[Any]) -> None:
+        if on_change := self._on_change():
+            on_change(change)
+
+    def _on_collected(self, _reference: object) -> None:
+        """Hand the closing to the event loop, because the garbage collector can run anywhere, and in any thread."""
+        if self.informers:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._close_in_background, context=Context())
+
+    def _close_in_background(self) -> None:
+        lifetime = setup_of(self._factory).lifetime
+        if not lifetime.ending:
+            lifetime.spawn(self.close(), "close the watch of a dropped Drainer")
+
     async def _create_informers(self, resource: Resource) -> None:
         self.informers = [
             self._factory.informer(resource, field_selector=selector, decode=PrivateDecoder(self._decode))
@@ -120,9 +145,7 @@ class OptionalWatch:
         ]
         self.retry_at = math.inf
         # The factory does not remove an informer that has a handler of this kind.
-        self._handlers = [
-            runtime_of(informer).add_stored_handler(self._on_change, "drain") for informer in self.informers
-        ]
+        self._handlers = [runtime_of(informer).add_stored_handler(self._handle, "drain") for informer in self.informers]
         with suppress(TimeoutError, SyncError):  # the drain polls until the informers are live
             async with asyncio.timeout(_START_SECONDS):
                 for handler in self._handlers:

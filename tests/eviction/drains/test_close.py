@@ -120,3 +120,78 @@ async def test_step_after_close_raises(server, factory, state):
     with pytest.raises(RuntimeError, match=r"after close\(\); create a new Drainer"):
         await drainer.step("n1")
     assert (server.cordoned("n1"), handlers(factory)) == (False, 0)
+
+
+async def test_dropped_drainers_leak_nothing(server, factory):
+    """When each reconcile makes a Drainer for a drained node, the collected ones should leave no task or watch behind."""
+    (node,) = server.nodes(1)
+    tasks = len(asyncio.all_tasks())
+    for _ in range(10):
+        assert (await Drainer(factory, wake=lambda _: None, nodes=[node]).step(node)).done
+    assert factory.informers
+    gc.collect()
+    await asyncio.sleep(2)
+    assert factory.informers == []
+    assert len(asyncio.all_tasks()) <= tasks + 2  # the fake server's side of the idle connections
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_new_drainer_starts_while_a_dropped_one_is_closed(server, factory, turns):
+    """When a Drainer starts while a collected one is being closed, the new one should have live watches."""
+    drained, blocked = server.nodes(2)
+    server.budget("web", 0)
+    server.pod(blocked)
+    await Drainer(factory, wake=lambda _: None).step(drained)
+    woken = []
+    drainer = Drainer(factory, wake=woken.append)
+    stepping = asyncio.create_task(drainer.step(blocked))
+    for _ in range(turns * 8):
+        await asyncio.sleep(0)
+    gc.collect()
+    assert (await stepping).blocked
+    await asyncio.sleep(2)
+    woken.clear()
+    server.budget("web", 1)
+    await asyncio.sleep(1)
+    assert (set(woken), handlers(factory)) == ({blocked}, 3)
+
+
+async def test_drainer_with_an_unfinished_drain_is_not_collected(server, factory):
+    """When only its unfinished drain refers to a Drainer, it should still wake the node when the PDB opens."""
+    (node,) = server.nodes(1)
+    server.budget("web", 0)
+    server.pod(node)
+    woken = []
+    await Drainer(factory, wake=woken.append).step(node)
+    gc.collect()
+    await asyncio.sleep(2)
+    woken.clear()
+    server.budget("web", 1)
+    await asyncio.sleep(1)
+    assert set(woken) == {node}
+
+
+async def test_drainer_keeps_no_stopped_factory_alive(server, api):
+    """When a factory has stopped, it should be collected together with a Drainer that was never closed."""
+    (node,) = server.nodes(1)
+    async with InformerFactory(api) as factory:
+        drainer = Drainer(factory, wake=lambda _, factory=factory: None)
+        await drainer.step(node)
+    references = weakref.ref(factory), weakref.ref(drainer)
+    del factory, drainer
+    await asyncio.sleep(1)
+    gc.collect()
+    assert [reference() for reference in references] == [None, None]
+
+
+async def test_drainer_is_collected_after_its_factory_has_stopped(server, factory):
+    """When a Drainer is collected after its factory has stopped, it should start no task."""
+    (node,) = server.nodes(1)
+    drainer = Drainer(factory, wake=lambda _: None)
+    await drainer.step(node)
+    await factory.stop()
+    tasks, reference = asyncio.all_tasks(), weakref.ref(drainer)
+    del drainer
+    gc.collect()
+    await asyncio.sleep(0)
+    assert (reference(), asyncio.all_tasks() - tasks) == (None, set())
