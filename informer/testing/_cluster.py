@@ -325,6 +325,10 @@ class FakeCluster:
             )
         return self._find(resource), self._history
 
+    def _add_if_missing(self, resource: Resource) -> None:
+        if _path(resource) not in self._served:
+            self.add_resource(resource)
+
     def _find(self, resource: Resource) -> Served:
         try:
             return self._served[_path(resource)]

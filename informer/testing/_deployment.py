@@ -57,7 +57,8 @@ class FakeDeployment:
         Args:
             operate: Your operator. It receives a `Manager`, enters it with `async with`, adds informers and
                 controllers, and awaits `manager.run()`.
-            resources: The resources to add to the server. Do not include Leases and Events, which are always added.
+            resources: The resources to add to the server, unless it already serves them. Leases and Events are always
+                added.
             replicas: The number of replicas.
             name: The name of each `Manager`, which is also the name of the Lease.
 
@@ -65,7 +66,6 @@ class FakeDeployment:
             The `Manager` of the leader.
 
         Raises:
-            ValueError: The server already serves one of the resources, or Leases or Events.
             TimeoutError: No replica became the leader within 300 seconds, or every replica returned.
         """
         if not callable(operate):
@@ -73,7 +73,7 @@ class FakeDeployment:
         self._name = name
         self.server._deployment_lease = name
         for resource in (*resources, LEASES, EVENTS):
-            self.server.add_resource(resource)
+            self.server._add_if_missing(resource)
         self._replicas = [create_task(self._run(operate, number)) for number in range(replicas)]
         return await self.leader()
 

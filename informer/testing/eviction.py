@@ -49,7 +49,7 @@ class FakeEvictions:
     `status.conditions` counts as ready.
 
     Attributes:
-        server: The server, which must already serve pods. The PDB resource is added if it is missing.
+        server: The server. The resources of pods and PDBs are added if they are missing.
         budgets: The PDB resource. Its API version is also the version of the Eviction API.
         evicted: The `namespace/name` of each pod evicted so far, oldest first. Dry runs are not included.
         terminating: Add a namespace to this set to simulate its deletion. Evictions in it then fail with 403 and the
@@ -63,10 +63,8 @@ class FakeEvictions:
     _denials: list[tuple[StatusError, Callable[[Mapping[str, Any]], bool]]] = field(default=Factory(list), init=False)
 
     def __attrs_post_init__(self) -> None:
-        try:
-            self.server.objects(self.budgets)
-        except LookupError:
-            self.server.add_resource(self.budgets)
+        for resource in (PODS, self.budgets):
+            self.server._add_if_missing(resource)
         self.server.add_subresource(PODS, "eviction", self)
 
     @property

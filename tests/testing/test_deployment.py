@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from eviction import evict
 from informer.controller import Manager
 from informer.testing import FakeApiServer
 from informer.testing._deployment import FakeDeployment
+from informer.testing.eviction import BUDGETS, PODS, FakeEvictions
 
 from .conftest import WIDGETS
 
@@ -64,3 +66,23 @@ async def test_lease_is_found_when_the_test_runs_in_a_pod(tmp_path: Path, monkey
         await asyncio.sleep(5)
         assert not first.leads
         await deployment.stop()
+
+
+@pytest.mark.parametrize("order", ["evictions first", "deployment first"])
+async def test_fake_evictions_can_be_added_in_either_order(order) -> None:
+    """When a test creates `FakeEvictions` before or after it starts the deployment, it should evict a pod."""
+
+    async def operate(manager):
+        async with manager:
+            manager.factory.informer(PODS)
+            manager.factory.informer(BUDGETS)
+            await manager.run()
+
+    async with FakeApiServer() as server, server.api_client() as api:
+        deployment = FakeDeployment(server)
+        evictions = FakeEvictions(server) if order == "evictions first" else None
+        await deployment.start(operate, [PODS, BUDGETS])
+        evictions = evictions or FakeEvictions(server)
+        await evict(api, server.create(PODS, {"metadata": {"name": "web"}}))
+        await deployment.stop()
+    assert evictions.evicted == ["default/web"]
