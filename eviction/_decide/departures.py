@@ -203,9 +203,11 @@ class _Records[R: (Departure, WorkloadEvictions)]:
         self._records.move_to_end(key)
         return record
 
-    def drop_unused(self, now: float) -> None:
+    def drop_unused(self, now: float) -> list[R]:
+        dropped = []
         while self._records and _is_unused(next(iter(self)), now):
-            self._records.popitem(last=False)
+            dropped.append(self._records.popitem(last=False)[1])
+        return dropped
 
 
 class Departures:
@@ -243,7 +245,8 @@ class Departures:
                 else:
                     triage.to_evict.append(pod)
             # This comes last, so that a slow caller keeps the records that it has just needed.
-            self._pods.drop_unused(now)
+            for dropped in self._pods.drop_unused(now):
+                self.lookup_queue.leave(dropped)
             self._workloads.drop_unused(now)
         return triage
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import math
 import threading
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
-from weakref import WeakKeyDictionary
 
 if TYPE_CHECKING:
     from eviction._decide.departures import Departure
@@ -27,8 +27,8 @@ class LookupQueue:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        # When each pod began to wait for the head. The keys are weak, so that a pod leaves with its record.
-        self._yielded_at: WeakKeyDictionary[Departure, float] = WeakKeyDictionary()
+        # When each pod began to wait for the head. A plain dict gets slow at finding its first key after many removals.
+        self._yielded_at: OrderedDict[Departure, float] = OrderedDict()
 
     def join(self, departure: Departure) -> None:
         """Add a pod that was turned away because all lookups have to wait. A pod in the queue keeps its place."""
@@ -36,7 +36,7 @@ class LookupQueue:
             self._yielded_at[departure] = -math.inf
 
     def leave(self, departure: Departure) -> None:
-        """Remove a pod whose lookup begins."""
+        """Remove a pod whose lookup begins, or whose record is dropped."""
         with self._lock:
             self._yielded_at.pop(departure, None)
 

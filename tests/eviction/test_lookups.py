@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+import tracemalloc
+import weakref
 from collections import Counter
 from datetime import UTC, datetime
 
@@ -12,6 +14,9 @@ import pytest
 from attrs import Factory, define, evolve
 
 from eviction import BudgetIndex, Deadline, EvictionThrottle, Outcome, PassResults, PodRef, Requeue, evict, evict_node
+from eviction._decide.departures import Departure
+from eviction._decide.lookup_queue import LookupQueue
+from eviction._decide.throttle import records_of
 from informer.testing.eviction import budget
 
 from .evicting import EVICTED, OVERLOAD, FakeApi, Response, pod, status
@@ -475,3 +480,30 @@ async def test_index_does_not_hold_back_a_forced_eviction(cluster):
     assert budgets.predict_refusals(pods)
     await cluster.call(pods, budgets=budgets, grace_period=0)
     assert cluster.pods() == []
+
+
+def test_head_of_a_long_queue_is_read_without_a_copy():
+    """When thousands of queued pods lose their places in one call, it should not copy the queue for each of them."""
+    queue, departures = LookupQueue(), [Departure("n0", since=0) for _ in range(5000)]
+    for departure in departures:
+        queue.join(departure)
+    assert queue.must_yield(departures[-1], 10, open_since=5)
+    tracemalloc.start()
+    try:
+        assert not queue.must_yield(departures[-1], 11, open_since=5)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < len(departures)
+
+
+async def test_pod_leaves_the_lookup_queue_with_its_record():
+    """When pods wait for a lookup and their node gets no further call, it should free their records."""
+    cluster = Cluster(failures=[status(500)])
+    for number in range(10):
+        cluster.add(f"n0-{number}", gone_at=3600)
+    await cluster.call(grace_period=0, concurrency=1)
+    queued = [weakref.ref(one) for one in records_of(cluster.throttle).departures.lookup_queue._yielded_at]
+    await asyncio.sleep(301)
+    await cluster.call([], "n1")
+    assert (len(queued), any(reference() for reference in queued)) == (9, False)
