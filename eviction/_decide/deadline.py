@@ -188,6 +188,13 @@ class Deadline:
         return 0.0 if 0 < left <= _TICK else left
 
 
+def expiry_time(deadline: Deadline) -> float:
+    """Return when a deadline that has a limit expires, on its own clock."""
+    assert deadline._anchor is not None
+    assert deadline._left is not None
+    return deadline._anchor + deadline._left
+
+
 def _parse(timestamp: str, what: str) -> datetime:
     with suppress(ValueError):
         moment = datetime.fromisoformat(timestamp.upper())  # RFC 3339 also allows "t" and "z".

@@ -35,10 +35,12 @@ class NodeHistory:
     Attributes:
         has_failed: Whether the last attempt met an overload or a transient failure.
         turns: The order of the node's pods after such an attempt.
+        message: The description of the last attempt's rejections.
     """
 
     has_failed: bool = False
     turns: Turns = field(factory=Turns)
+    message: str = ""
     _logged_blocks: set[tuple[RefusalKind, str | None]] = field(factory=set)  # temporary ones, by kind and PDB
     _logged_causes: dict[PodRef | None, str] = field(factory=dict)  # those that need a person
     _was_unauthorized: bool = False
@@ -50,6 +52,7 @@ class NodeHistory:
 
     def lines_to_log(self, node: Hashable, refusals: Sequence[Refusal]) -> list[tuple[str, str]]:
         """Record the rejections of an attempt, and return a log template and its argument for those with a new cause."""
+        self.message = describe_blocked(node, refusals)
         lines = []
         if temporary := self._new_temporary(refusals):
             lines.append(("%s", describe_blocked(node, temporary)))
@@ -117,6 +120,23 @@ class NodeHistories:
             if len(self._by_node) > _MAX_NODES:
                 del self._by_node[next(iter(self._by_node))]
             return history
+
+    def nodes(self) -> list[Hashable]:
+        """Return the nodes that have a history."""
+        with self._lock:
+            return list(self._by_node)
+
+    def message(self, node: Hashable) -> str:
+        """Return the description of the node's last rejections, or an empty string if it has no history."""
+        with self._lock:
+            history = self._by_node.get(node)
+        return "" if history is None else history.message
+
+    def clear_message(self, node: Hashable) -> None:
+        """Drop the description of the node's last rejections, but keep the rest of its history."""
+        with self._lock:
+            if history := self._by_node.get(node):
+                history.message = ""
 
     def forget(self, node: Hashable) -> None:
         """Drop the history of a node that is no longer blocked, or whose drain has timed out."""

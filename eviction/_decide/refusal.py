@@ -90,7 +90,7 @@ class Refusal:
         budget: The name of the PodDisruptionBudget, if the server named one.
         retry_after: How many seconds the server asked the client to wait, capped at 300. None if it did not ask.
         status: The HTTP status code. None if there was no response.
-        pod: The pod that was given to `classify_refusal`, or None. It is ignored in comparisons.
+        pod: The pod that was given to `classify_refusal`, `evict` or `evict_node`, or None. It is ignored in comparisons.
     """
 
     kind: RefusalKind

@@ -51,8 +51,10 @@ from eviction._decide.backoff import (
     needs_human,
     requested_wait,
 )
+from eviction._decide.deadline import Deadline, expiry_time
 from eviction._decide.departures import Departures
 from eviction._decide.history import NodeHistories
+from eviction._decide.messages import about_node
 from eviction._decide.own_evictions import (
     Budgets,
     call_asynchronous,
@@ -64,6 +66,7 @@ from eviction._decide.own_evictions import (
 from eviction._decide.refusal import Refusal, RefusalKind
 from eviction._decide.requeue import Requeue
 from eviction._decide.seconds import at_least
+from eviction._decide.timeouts import Timeouts
 from eviction._families import Families, warn_of_multiprocess_mode
 
 if TYPE_CHECKING:
@@ -339,7 +342,7 @@ class EvictionThrottle:
         self._records = ThrottleRecords(weakref.ref(self))
         if registry is not None:  # This comes last, because a scrape can read the throttle at once.
             self._records.families = Families.of(registry)
-            self._records.families.gauges.include_throttle(self._records)
+            self._records.export_to(self._records.families)
             warn_of_multiprocess_mode(registry)
 
     def __repr__(self) -> str:
@@ -487,6 +490,39 @@ class EvictionThrottle:
         with self._lock:
             return self._denied(key, self._entries.get(key), self._now())
 
+    def message(self, key: Hashable, /) -> str:
+        """Describe the pods whose evictions were rejected in the key's last attempt, for a status condition.
+
+        The attempt is a call of `attempt`, `attempt_async` or `evict_node`, and the sentence is the one with which
+        `NodeResult.message` begins. It stays the same until the next attempt, even once that attempt is due.
+
+        Returns:
+            The description. It is empty if no eviction was rejected, and after `forget` or `prune` has dropped the key.
+        """
+        return self._records.histories.message(key)
+
+    def timed_out(self, key: Hashable, deadline: Deadline, /) -> bool:
+        """Return `deadline.expired`, and report the timeout once for each deadline of the key.
+
+        Call this instead of testing `deadline.expired`, but only for a node whose drain is unfinished. The timeout is
+        logged as the warning "time is up" on the logger `eviction.drain`, and counted in `eviction_drain_timeouts_total`.
+
+        Each pass may create the deadline anew. It counts as another deadline if it has expired more than a second after
+        the key's previous one. `forget` and `prune` do not change that.
+
+        Raises:
+            TypeError: `deadline` is not a `Deadline`.
+        """
+        require_instance("deadline", deadline, Deadline, "a Deadline")
+        if not deadline.expired:
+            return False
+        if self._records.timeouts.add(key, expiry_time(deadline)):
+            blocked = self.message(key)
+            _log.warning("%s", f"{blocked}; time is up" if blocked else about_node(key, "time is up"))
+            for families in self._records.exported_to:
+                families.timeouts.inc()
+        return True
+
     def release(self, key: Hashable, /, *, min_gap: float | timedelta = 1.0) -> None:
         """Shorten the key's delay, because the cause of its rejection is gone, for example after a PDB has changed.
 
@@ -514,6 +550,9 @@ class EvictionThrottle:
             entry = self._entries.get(key)
             if entry is not None and not self._in_flight(entry, self._now()):
                 self._remove(entry)
+            is_dropped = key not in self._entries
+        if is_dropped:
+            self._records.histories.clear_message(key)
 
     def mark(self) -> int:
         """Return a token that stands for the current moment.
@@ -546,6 +585,9 @@ class EvictionThrottle:
             for entry in list(self._entries.values()):
                 if entry.touched <= mark and not self._in_flight(entry, now) and entry.key not in keep:
                     self._remove(entry)
+        for key in self._records.histories.nodes():
+            if key not in keep and key not in self._entries:
+                self._records.histories.clear_message(key)
 
     def snapshot(self) -> Sequence[Denied]:
         """Return a `Denied` for each key that currently has to wait, sorted by `str(key)`.
@@ -723,6 +765,8 @@ class ThrottleRecords:
 
     Attributes:
         families: The metrics of the throttle's registry, if it has one.
+        exported_to: The metrics of that registry, and of each `EvictionMetrics` that describes the throttle.
+        timeouts: The deadlines that `timed_out` has reported.
         histories: What earlier attempts have left behind for each blocked node.
         departures: The pods that `evict_node` is waiting for.
     """
@@ -730,8 +774,15 @@ class ThrottleRecords:
     # Weak, so that a throttle leaves the gauges as soon as it is dropped, and not at the next garbage collection.
     _throttle: weakref.ref[EvictionThrottle]
     families: Families | None = None
+    exported_to: frozenset[Families] = frozenset()
+    timeouts: Timeouts = field(factory=Timeouts)
     histories: NodeHistories = field(factory=NodeHistories)
     departures: Departures = field(factory=Departures)
+
+    def export_to(self, families: Families) -> None:
+        """Show the throttle's keys in the gauges of a registry, and count its timeouts there."""
+        self.exported_to |= {families}
+        families.gauges.include_throttle(self)
 
     def blocked_keys(self) -> list[tuple[Hashable, float]]:
         """Return each key that is stuck, with the seconds since it got stuck. A key can appear several times."""

@@ -35,7 +35,7 @@ class ThrottleGate:
     def observe(self, refusal: Refusal) -> None:
         """Pause all nodes if the rejection asks for that."""
         if asks_to_stop(refusal):
-            self._permit._pause_all(with_stable_message(refusal))
+            self._permit._pause_all(with_stable_message(_without_pod(refusal)))
 
     def finish(self, refusals: list[Refusal], message: str, *, has_progressed: bool) -> None:
         """Report the result of the attempt.
@@ -48,6 +48,7 @@ class ThrottleGate:
         if not refusals:
             self._permit.succeeded()
             return
+        refusals = [_without_pod(refusal) for refusal in refusals]
         resumes_early = has_progressed and any(map(_is_postponement, refusals))
         if resumes_early:
             # A pause has interrupted the attempt. Resume it as soon as the server allows, because otherwise each pause
@@ -68,6 +69,11 @@ class ThrottleGate:
             self._permit._postponed(refusal)
         else:
             self._permit.refused(refusal)
+
+
+def _without_pod(refusal: Refusal) -> Refusal:
+    """Detach the pod, because the throttle would keep it alive after its node has been deleted."""
+    return evolve(refusal, pod=None)
 
 
 def _is_postponement(refusal: Refusal) -> bool:

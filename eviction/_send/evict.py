@@ -113,7 +113,7 @@ class NodeResult:
         While the throttle delays the node, this repeats the message of the last attempt. If the node waits only because
         another node's eviction met an overloaded API server, the message reports that overload.
         """
-        blocks = describe_blocked(self.node, _with_pods(self.blocked))
+        blocks = describe_blocked(self.node, [evolve(refusal, pod=pod) for pod, refusal in self.blocked.items()])
         if self.denied is not None and self.denied.refusal is not None:
             blocks = self.denied.refusal.message
         return "; ".join([blocks, *self._notes]) if blocks else about_node(self.node, "; ".join(self._notes))
@@ -170,7 +170,9 @@ async def evict(
 def _result(pod: PodRef, refusal: Refusal | None) -> EvictResult:
     if refusal is None:
         return EvictResult(pod, Outcome.EVICTED)
-    return EvictResult(pod, Outcome.REFUSED, refusal) if refusal.blocks else EvictResult(pod, Outcome.GONE)
+    if not refusal.blocks:
+        return EvictResult(pod, Outcome.GONE)
+    return EvictResult(pod, Outcome.REFUSED, evolve(refusal, pod=pod))
 
 
 def _require_grace_period(grace_period: int | None) -> None:
@@ -215,7 +217,7 @@ async def evict_node(
     This does not cordon the node. After the deadline no request is sent, and requests that are in flight when it expires
     are cancelled. Before a deadline, the requeue is `Requeue.DONE` only once your list has no pod that has to leave, so
     keep that list fresh. After the deadline, it is `Requeue.DONE` if no pod remains. Decide what happens to the node
-    once `deadline.expired` is true.
+    once `throttle.timed_out(node, deadline)` is true.
 
     If an overloaded API server responds with a 429 or a Retry-After, no further request is started for any node of the
     throttle until that pause is over. The remaining pods are reported with the kind `RefusalKind.OVERLOADED`. The next
@@ -275,7 +277,7 @@ async def evict_node(
     if metrics is None:
         metrics = default_metrics(throttle)
     else:
-        families_of(metrics).gauges.include_throttle(records_of(throttle))
+        records_of(throttle).export_to(families_of(metrics))
     histories = histories_for_call(throttle, node)
     departures = records_of(throttle).departures
     triage = departures.triage(node, refs, throttle.now(), is_forcing=grace_period == 0)
@@ -319,7 +321,7 @@ async def evict_node(
         tried = await attempt.try_each([pod for pod in to_evict if triage.is_forcing and pod in triage.repeats])
         tried |= await attempt.try_allowed([pod for pod in to_evict if pod not in tried], budget_gate)
         blocked = {pod: refusal for pod in to_evict if (refusal := tried[pod].refusal) is not None}
-        refusals = _with_pods(blocked)
+        refusals = list(blocked.values())
         message = describe_blocked(node, refusals)
         throttle_gate.finish(budget_gate.delaying(blocked), message, has_progressed=history.turns.has_progressed)
     budget_gate.finish(blocked)
@@ -381,10 +383,6 @@ def _untried_results(triage: Triage) -> dict[PodRef, EvictResult]:
     }
 
 
-def _with_pods(blocked: Mapping[PodRef, Refusal]) -> list[Refusal]:
-    return [evolve(refusal, pod=pod) for pod, refusal in blocked.items()]
-
-
 @frozen
 class _Attempt:
     """Sends the evictions for one call of `evict_node`."""
@@ -428,7 +426,7 @@ class _Attempt:
                     return
                 overload = self.throttle_gate.postponement() if is_queued else overload_at_start
                 if overload is not None:
-                    results[pod] = EvictResult(pod, Outcome.REFUSED, overload)
+                    results[pod] = _result(pod, overload)
                     return
                 began = clock()
                 result = results[pod] = await self.send(pod)
@@ -448,7 +446,8 @@ class _Attempt:
                 raise
         text = "cancelled at the drain's deadline: the pod may or may not be on its way out"
         for pod in pods:
-            results.setdefault(pod, EvictResult(pod, Outcome.REFUSED, Refusal(RefusalKind.TRANSIENT, text)))
+            if pod not in results:
+                results[pod] = _result(pod, Refusal(RefusalKind.TRANSIENT, text))
         return results
 
     async def try_allowed(self, pods: list[PodRef], gate: BudgetGate) -> dict[PodRef, EvictResult]:
@@ -462,4 +461,4 @@ class _Attempt:
             results |= tried
             responses = {pod: one.refusal for pod, one in tried.items() if one.outcome is not Outcome.GONE}
             batch = gate.next_batch(responses, turns.failures(), is_out_of_time=self.deadline.expired)
-        return results | {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in gate.skipped.items()}
+        return results | {pod: _result(pod, refusal) for pod, refusal in gate.skipped.items()}
