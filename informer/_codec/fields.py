@@ -66,15 +66,15 @@ class _Node:
         if value is None:
             return True
         if self.each is not None:
-            each = self.each
-            return all(each.fine(item) for item in (value.values() if isinstance(value, dict) else value))
-        return all(node.fine(getattr(value, f"f{i}")) for i, node in enumerate(self.below.values()))
+            return all(map(self.each.fine, value.values() if isinstance(value, dict) else value))
+        return all(map(_Node.fine, self.below.values(), msgspec.structs.astuple(value), strict=True))
 
     def accepts(self, text: bytes) -> bool:
         if not text or text in self.accepted:  # an absent field is no problem
             return True
-        if any(rule(text) is not None for rule in self.rules):
-            return False
+        for rule in self.rules:
+            if rule(text) is not None:
+                return False
         if len(text) <= _SHORT:
             _remember(self.accepted, text)
         return True
@@ -194,43 +194,58 @@ class Found:
         raw: The value's JSON.
         wanted: Empty for a value at the requested path. For a parent of the wrong type, the type that the path
             needs.
+        reason: Why the `judge` of `find` has rejected the value.
     """
 
     path: tuple[str | int, ...]
     raw: bytes
     wanted: str = ""
+    reason: str = ""
 
 
-def find(raw: bytes, steps: Steps, *, absent: bool = False) -> Iterator[Found]:
+def find(raw: bytes, steps: Steps, *, absent: bool = False, judge: ValueValidator | None = None) -> Iterator[Found]:
     """Yield every value at a path, and every non-null parent whose type prevents following the path.
 
-    With `absent`, a field that is missing from an existing parent is also yielded, with empty `raw`.
+    With `absent`, a field that is missing from an existing parent is also yielded, with empty `raw`. With `judge`,
+    which must be deterministic, the values that it accepts are left out.
 
     Raises:
         ValueError: The input is not valid JSON.
     """
-    yield from _descend((), raw, steps, absent=absent)
 
+    def descend(path: tuple[str | int, ...], raw: bytes, steps: Steps) -> Iterator[Found]:
+        if not steps:
+            if judge is None or not raw:
+                yield Found(path, raw)
+            elif reason := judge(raw):
+                yield Found(path, raw, reason=reason)
+            return
+        if path and raw == b"null":
+            return
+        step, rest = steps[0], steps[1:]
+        opening = raw[:1]
+        if step is None and opening in {b"{", b"["}:
+            yield from each(
+                path, object_members(raw).items() if opening == b"{" else enumerate(list_elements(raw)), rest
+            )
+        elif step is not None and opening == b"{":
+            member = object_members(raw).get(step, b"")
+            if member or (absent and not rest):
+                yield from descend((*path, step), member, rest)
+        else:
+            yield Found(path, raw, "a list or an object" if step is None else "an object")
 
-def _descend(path: tuple[str | int, ...], raw: bytes, steps: Steps, *, absent: bool) -> Iterator[Found]:
-    if not steps:
-        yield Found(path, raw)
-        return
-    if path and raw == b"null":
-        return
-    step, rest = steps[0], steps[1:]
-    opening = raw[:1]
-    if opening == b"{":
-        members = object_members(raw)
-        if absent and not rest and step is not None:
-            members.setdefault(step, b"")
-        for name in members if step is None else [step] if step in members else []:
-            yield from _descend((*path, name), members[name], rest, absent=absent)
-    elif opening == b"[" and step is None:
-        for i, element in enumerate(list_elements(raw)):
-            yield from _descend((*path, i), element, rest, absent=absent)
-    else:
-        yield Found(path, raw, "a list or an object" if step is None else "an object")
+    def each(path: tuple[str | int, ...], parts: Iterable[tuple[str | int, bytes]], steps: Steps) -> Iterator[Found]:
+        # A list can only have 500,000 items if they are so short that they repeat, so each is searched only once.
+        without_results: set[bytes] = set()
+        for key, part in parts:
+            if part not in without_results:
+                without_results.add(part)
+                for found in descend((*path, key), part, steps):
+                    without_results.discard(part)
+                    yield found
+
+    return descend((), raw, steps)
 
 
 def object_members(raw: bytes) -> dict[str, bytes]:

@@ -45,7 +45,7 @@ class _Absent(FieldCheck):
     __slots__ = ()
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        return [evolve(problem, no_command=UNKNOWN_FIELD) for problem in super().__call__(obj)]
+        return (evolve(problem, no_command=UNKNOWN_FIELD) for problem in super().__call__(obj))
 
 
 KINDS: Mapping[str, Callable[[str], FieldCheck]] = {

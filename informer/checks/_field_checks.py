@@ -6,8 +6,10 @@ __lazy_modules__ = ["difflib"]  # only a mistake needs it
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from difflib import get_close_matches
+from itertools import islice
 from typing import Any, Literal, Protocol
 
 from attrs import evolve, field, frozen
@@ -33,6 +35,10 @@ from informer.checks._crd_schema import SchemaCheck
 
 # The number of objects in which `MisspeltPaths` looks for similar field names.
 _EXAMPLES = 3
+# How many values and field names of an object are read for a hint about a path. A map can have 100,000 keys.
+_SAMPLE_SIZE = 1000
+# How many `[*]` such a hint inserts. Each needs another search, and lists can be nested hundreds of levels deep.
+_MOST_LISTS = 5
 _TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status"})
 
 
@@ -44,7 +50,10 @@ class Check(Protocol):
     """
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """Return all problems of the object, or an empty iterable if it is valid."""
+        """Return all problems of the object, or an empty iterable if it is valid.
+
+        An informer stops reading after the 101st. If there can be thousands, yield them instead of returning a list.
+        """
         ...
 
 
@@ -143,14 +152,14 @@ class FieldCheck:
         Raises:
             ValueError: The object is not valid JSON.
         """
-        for found in fields.find(obj.raw, self._parsed.steps, absent=self.required):
+        for found in fields.find(obj.raw, self._parsed.steps, absent=self.required, judge=self._parsed.judge):
             if found.wanted:
                 yield self._in_the_way(found)
-            elif reason := self._parsed.judge(found.raw) if found.raw else "required and missing":
+            else:
                 yield Problem(
                     found.path,
                     _text(found.raw),
-                    reason,
+                    found.reason or "required and missing",
                     self.expected,
                     expected_is_constant=True,
                     expected_types=self.expected_types,
@@ -183,10 +192,12 @@ def _is_list_of_objects(raw: bytes) -> bool:
 
 def _with_lists(raw: bytes, steps: Steps) -> Steps:
     """Return the path with `[*]` inserted wherever the object has a list of objects that the path does not expect."""
-    for found in _find(raw, steps):
-        if found.wanted and _is_list_of_objects(found.raw):
-            depth = len(found.path)
-            return _with_lists(raw, (*steps[:depth], None, *steps[depth:]))
+    for _ in range(_MOST_LISTS):
+        misfits = (found for found in islice(_find(raw, steps), _SAMPLE_SIZE) if found.wanted)
+        depth = next((len(found.path) for found in misfits if _is_list_of_objects(found.raw)), None)
+        if depth is None:
+            break
+        steps = (*steps[:depth], None, *steps[depth:])
     return steps
 
 
@@ -202,7 +213,7 @@ class UnseenPaths:
 
     def look_into(self, raw: bytes) -> None:
         """Mark the paths that exist in this object as seen."""
-        for path in [path for path, steps in self._left.items() if _find(raw, steps)]:
+        for path in [path for path, steps in self._left.items() if any(_find(raw, steps))]:
             del self._left[path]
 
     def paths(self) -> Sequence[str]:
@@ -258,7 +269,7 @@ class _UnprefixedPaths:
         if not self._left:
             return
         for path, steps in [*self._left.items()]:
-            if _find(raw, steps[:1]):  # The kind has such a top-level field, as a ConfigMap has `data`.
+            if any(_find(raw, steps[:1])):  # The kind has such a top-level field, as a ConfigMap has `data`.
                 del self._left[path]
                 continue
             for prefixed in (("spec", *steps), ("status", *steps)):
@@ -273,17 +284,15 @@ class _UnprefixedPaths:
 def _similar_name(raw: bytes, steps: Steps) -> str:
     """Return the sibling field whose name is closest to the last name of the path, or "" if none is close."""
     last = max(i for i, step in enumerate(steps) if step is not None)
-    parents = [found.raw for found in _find(raw, steps[:last]) if found.raw.startswith(b"{")]
-    names = [name for parent in parents for name in fields.object_members(parent)]
-    return next(iter(get_close_matches(str(steps[last]), names, 1, 0.75)), "")
+    parents = [found.raw for found in islice(_find(raw, steps[:last]), _SAMPLE_SIZE) if found.raw.startswith(b"{")]
+    names = dict.fromkeys(name for parent in parents for name in fields.object_members(parent))
+    return next(iter(get_close_matches(str(steps[last]), islice(names, _SAMPLE_SIZE), 1, 0.75)), "")
 
 
-def _find(raw: bytes, steps: Steps) -> Sequence[Found]:
-    """Return the results of `fields.find`, or nothing if the input is not valid JSON."""
-    try:
-        return [*fields.find(raw, steps)]
-    except ValueError:
-        return ()
+def _find(raw: bytes, steps: Steps) -> Iterator[Found]:
+    """Yield the results of `fields.find`, up to the first part that is not valid JSON."""
+    with suppress(ValueError):
+        yield from fields.find(raw, steps)
 
 
 def as_checks(checks: Iterable[Check]) -> tuple[Check, ...]:

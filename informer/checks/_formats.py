@@ -74,7 +74,7 @@ def parse_duration(text: str) -> int:
             raise DurationError(_MISSING_UNIT)
         if unit not in _UNITS:
             raise DurationError(_UNKNOWN_UNIT)
-        total += _whole(whole) * _UNITS[unit] + _fraction(fraction, _UNITS[unit])
+        total += _whole(whole) * _UNITS[unit] + (_fraction(fraction, _UNITS[unit]) if fraction else 0)
         if total > _LIMIT:
             raise DurationError(_TOO_LONG)
         position = match.end()
@@ -93,9 +93,9 @@ def _whole(digits: str) -> int:
     return int(digits or "0")
 
 
-def _fraction(text: str | None, unit: int) -> int:
+def _fraction(text: str, unit: int) -> int:
     value, scale = 0, 1.0
-    for digit in (text or "")[1:]:
+    for digit in text[1:]:
         if value > (_LIMIT - 1) // 10:
             break  # Go stops reading where one more digit could overflow
         longer = value * 10 + int(digit)
@@ -142,7 +142,8 @@ def quantity_problem(text: str) -> str | None:
     if exponent and not _fits(suffix[1:], 64):
         return _LARGE_EXPONENT
     # Go treats a missing number as zero, but only on its int64 fast path, which these suffixes do not take.
-    if number in {"", "."} and (suffix in {"Pi", "Ei"} or (exponent and int(suffix[1:]) < -9)):
+    # The exponent can have any number of leading zeros, which `float` accepts and `int` does not.
+    if number in {"", "."} and (suffix in {"Pi", "Ei"} or (exponent and float(suffix[1:]) < -9)):
         return _NO_NUMBER
     return None
 
@@ -242,9 +243,10 @@ def string_of(raw: bytes) -> tuple[str, str | None]:
         return "", str(error)
 
 
+_TYPES = {b'"': "a string", b"{": "an object", b"[": "a list", b"t": "a boolean", b"f": "a boolean"}
+_TYPES |= {bytes([first]): "a number" for first in b"-0123456789"}
+
+
 def json_type(raw: bytes) -> str:
     """Return the type of undecoded JSON as a phrase for messages, such as `a string`, `a list` or `null`."""
-    names = {b'"': "a string", b"{": "an object", b"[": "a list", b"t": "a boolean", b"f": "a boolean"}
-    if raw[:4] == b"null":
-        return "null"
-    return names.get(raw[:1]) or ("a number" if raw[:1] in b"-0123456789" and raw else "no JSON value")
+    return _TYPES.get(raw[:1]) or ("null" if raw[:4] == b"null" else "no JSON value")
