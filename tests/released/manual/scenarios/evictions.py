@@ -163,7 +163,7 @@ async def _(names):
         assert evictions.evicted == ["shop/web-1"]
 
 
-@scenario("throttle/drain")
+@scenario("throttle/drain", "throttle/drain_0_12")
 async def _(names):
     from kubernetes.config import new_client_from_config
 
@@ -250,7 +250,7 @@ def drained(server):
     return condition["status"], condition["reason"]
 
 
-@scenario("examples/maintenance")
+@scenario("examples/maintenance", "examples/maintenance_0_12")
 async def _(names):
     async with cluster() as (server, api):
         evictions = prepare(server, labels={"pool": "blue"})

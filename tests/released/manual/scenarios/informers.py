@@ -303,7 +303,7 @@ async def _(names):
     assert names["printed"][3:] == ["serving clusters/pool-c"]
 
 
-@scenario("degraded_mode/set_known_bad")
+@scenario("degraded_mode/set_known_bad", "degraded_mode/set_known_bad_0_12")
 async def _(names):
     known_bad = {"shop/web-1"}
     async with cluster() as (_server, api), InformerFactory(api) as factory:
@@ -313,7 +313,7 @@ async def _(names):
         assert sorted(pods.lister) == ["shop/agent", "shop/web-1"]
 
 
-@scenario("degraded_mode/guarded_informer")
+@scenario("degraded_mode/guarded_informer", "degraded_mode/guarded_informer_0_12")
 async def _(names):
     async with websites() as (server, api), InformerFactory(api) as factory:
         server.create(CONFIG_MAPS, named("ops/known-bad") | {"data": {"keys": "shop/a\n"}})
@@ -386,7 +386,7 @@ async def _(names):
     assert "'agent'" in line
 
 
-@scenario("examples/collector")
+@scenario("examples/collector", "examples/collector_0_12")
 async def _(names):
     async with cluster() as (server, api), InformerFactory(api) as factory:
         uid = server.create(NODEPOOLS, named("clusters/a") | {"spec": {}})["metadata"]["uid"]
@@ -400,7 +400,7 @@ async def _(names):
         assert await names["collect"](api, pools, cloud) == []
 
 
-@scenario("examples/cluster")
+@scenario("examples/cluster", "examples/cluster_0_12")
 async def _(names):
     async with running(names["main"]()):
         await asyncio.sleep(1)

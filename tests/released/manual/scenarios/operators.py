@@ -224,7 +224,7 @@ async def status_after(register, server, *arguments):
     return stored(server, WEBSITES)["a"]["status"]
 
 
-@scenario("operators/watch_themes")
+@scenario("operators/watch_themes", "operators/watch_themes_0_12")
 async def _(names):
     async with websites(theme="dark") as (server, _api):
         assert (await status_after(names["watch_themes"], server))["conditions"][0]["reason"] == "ThemeMissing"
@@ -272,7 +272,7 @@ async def _(names):
         assert (await status_after(register, server))["conditions"][0]["reason"] == "RolledOut"
 
 
-@scenario("create/add_worker_controller")
+@scenario("create/add_worker_controller", "create/add_worker_controller_0_12")
 async def _(names):
     async with websites(workers=3) as (server, _api), managing(server.api_client()) as manager:
         names["add_worker_controller"](manager)
@@ -283,7 +283,7 @@ async def _(names):
         assert len(server.objects(PODS)) == 1
 
 
-@scenario("create/register")
+@scenario("create/register", "create/register_0_12")
 async def _(names):
     template = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: $name-site\ndata:\n  theme: dark\n"
     names["TEMPLATE"].write_text(template)
@@ -293,7 +293,7 @@ async def _(names):
         assert stored(server, CONFIG_MAPS)["a-site"]["data"] == {"theme": "dark"}
 
 
-@scenario("writes/add_route_controller")
+@scenario("writes/add_route_controller", "writes/add_route_controller_0_12")
 async def _(names):
     async with websites() as (server, _api), managing(server.api_client()) as manager:
         names["add_route_controller"](manager)
@@ -304,10 +304,22 @@ async def _(names):
         assert server.objects(CONFIG_MAPS) == server.objects(WEBSITES) == []
 
 
-@scenario("examples/tutorial")
+@scenario("examples/tutorial", "examples/tutorial_0_12")
 async def _(names):
     async with websites() as (server, api), running(names["run"](new_manager(api))):
         await asyncio.sleep(5)
         assert stored(server, CONFIG_MAPS)["a-site"]["data"] == {"site.conf": "server_name a.test; refresh 600;"}
         server.delete(WEBSITES, "a", namespace="shop")
         await server.wait_until(lambda: server.objects(WEBSITES) == [])
+
+
+@scenario("degraded_mode/show_problems")
+async def _(names):
+    async with websites(refresh="1") as (server, _api), managing(server.api_client()) as manager:
+        names["show_problems"](manager, manager.factory.informer(WEBSITES, checks=[checks.duration("spec.refresh")]))
+        await asyncio.sleep(5)
+        (ready,) = stored(server, WEBSITES)["a"]["status"]["conditions"]
+        assert (ready["status"], "spec.refresh" in ready["message"]) == ("False", True)
+        server.patch(WEBSITES, "a", {"spec": {"refresh": "1m"}}, namespace="shop")
+        await asyncio.sleep(5)
+        assert [one["status"] for one in stored(server, WEBSITES)["a"]["status"]["conditions"]] == ["True"]
