@@ -13,12 +13,9 @@ In this pass over three nodes, the second asks for the earliest requeue, and the
 
 from __future__ import annotations
 
-import logging
 import time
-import traceback
 from collections.abc import Callable, Hashable, Iterator, Mapping
-from contextlib import AbstractContextManager, suppress
-from contextvars import ContextVar
+from contextlib import AbstractContextManager
 from datetime import timedelta
 from types import TracebackType
 from typing import Final
@@ -26,16 +23,12 @@ from typing import Final
 from attrs import evolve, frozen
 
 from eviction._decide.arguments import require_clock, require_instance
+from eviction._decide.caught_errors import CaughtError, current_reporter
 from eviction._decide.deadline import Deadline
 from eviction._decide.requeue import Requeue, soonest
 from eviction._decide.retry_delay import retry_delay
 from eviction._decide.seconds import at_least
 from eviction._decide.status import one_line
-
-_log = logging.getLogger("eviction.drain")
-
-in_sensitive_reconcile: Final = ContextVar("in_sensitive_reconcile", default=False)
-"""Whether the running reconcile handles secrets, so that the text of its exceptions must not be logged."""
 
 # With the default clock, ignore elapsed times up to this many seconds. A short pass then returns a delay exactly as it
 # was reported, whatever the order of the reports.
@@ -95,6 +88,7 @@ class PassResults:
         self._reports: list[_Report] = []
         self._block_deadlines: list[_Report] = []
         self._errors: dict[Hashable, list[Exception]] = {}
+        self._reporter = current_reporter.get()  # for a block in an executor's thread, which inherits no context
 
     def __repr__(self) -> str:
         requeue, source = self._first()
@@ -110,14 +104,19 @@ class PassResults:
         `delay` of a `RetryError`, and the pass continues. Cancellation, `KeyboardInterrupt` and other exceptions that
         do not derive from `Exception` propagate.
 
-        Each exception is logged as one warning on the logger `eviction.drain`, with the source, the exception's type and
-        text, and the file and line that raised it. The text is omitted in the reconcile of a sensitive resource.
+        The exception is logged as a warning on the logger `eviction.drain`, with the source, the exception's type and
+        text, and the last line of your program in its traceback.
+
+        In a reconcile under a `Manager`, the part also counts as failing for the metrics, Events and alerts, until a
+        later reconcile has finished and the part has not failed for 30 seconds plus `retry_errors_in`. So catch an
+        exception that you expect inside the block. A failure with the same source, type, HTTP status and line gets one
+        warning a minute, and its repeats are logged at DEBUG. The text is omitted if the resource is sensitive.
 
         A deadline that is created inside the block is unknown to `collect`, so after an exception it can be noticed up
         to `retry_errors_in` late. To prevent that, call `add(source, Requeue.DONE, deadline=deadline)` before the work.
 
         Args:
-            source: What identifies this part, such as the name of a node.
+            source: What identifies this part, such as the name of a node. Its `str` must be the same in every pass.
             deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that. If the
                 block reports nothing, for example because `continue` leaves it, an upcoming deadline still shortens
                 the requeues of other parts, but causes no requeue by itself. For that, call `report(Requeue.DONE)`.
@@ -185,6 +184,7 @@ class PassResults:
             self._block_deadlines.append(_Report(source, deadline.clamp(Requeue.DONE), self._clock()))
 
     def _failed(self, source: Hashable, error: Exception, deadline: Deadline | None) -> None:
+        __tracebackhide__ = True  # as in `CaughtError.log`
         self._errors.setdefault(source, []).append(error)
         requeue = self._retry_after(error)
         # Keep the full retry delay, but record the deadline. `_first` then shortens the delay to an upcoming deadline,
@@ -192,6 +192,8 @@ class PassResults:
         if deadline is not None:
             requeue = evolve(deadline.clamp(requeue), delay=requeue.delay)
         self.add(source, requeue)
+        reporter = current_reporter.get() or self._reporter or CaughtError.log
+        reporter(CaughtError(one_line(str(source)), error, self._retry_errors.delay or 0.0))
 
     def _retry_after(self, error: Exception) -> Requeue:
         if isinstance(error, ExceptionGroup):
@@ -262,10 +264,8 @@ class _Part:
     def __exit__(self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /) -> bool:
         if not isinstance(e, Exception):
             return False
+        __tracebackhide__ = True  # as in `CaughtError.log`
         self.results._failed(self.source, e, self.deadline)
-        # Sentry can attach the stack to a record, with each frame's variables, unless the frame sets this one.
-        __tracebackhide__ = is_sensitive = in_sensitive_reconcile.get()
-        _log.warning("%s: %s", one_line(str(self.source)), _describe_error(e, with_text=not is_sensitive))
         return True
 
 
@@ -287,15 +287,3 @@ class _Errors(Mapping[Hashable, Exception]):
 
     def __repr__(self) -> str:
         return repr(dict(self))
-
-
-def _describe_error(error: Exception, *, with_text: bool) -> str:
-    """Return one line with the exception's type and text, and the place that raised it."""
-    while isinstance(error, ExceptionGroup):  # The text of a task group's exception only counts the failed tasks.
-        error = error.exceptions[0]
-    what = type(error).__name__
-    with suppress(Exception):  # from the exception's own `__str__`
-        if with_text and str(error):
-            what = one_line(f"{what}: {error}")
-    places = [f" ({frame.f_code.co_filename}:{line})" for frame, line in traceback.walk_tb(error.__traceback__)]
-    return what + places[-1] if places else what

@@ -44,7 +44,7 @@ _GAUGE_HELP = {
     "informer_workers": "The maximum number of concurrent reconciles.",
     "informer_workers_active": "The number of reconciles in progress.",
     "informer_longest_run_seconds": "How long the oldest reconcile in progress has been running.",
-    "informer_failing_keys": "The number of objects and singletons whose last reconcile raised an exception.",
+    "informer_failing_keys": "The number of objects and singletons whose last reconcile raised an exception, or that have a part which fails in PassResults.collect.",
     "informer_oldest_failure_seconds": "How long ago the oldest current series of failed reconciles began.",
     "informer_oldest_terminating_seconds": "The time since the deletionTimestamp of the oldest object that the finalizer holds.",
 }

@@ -14,10 +14,10 @@ from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
-from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
-from informer.controller._failures import Refusal, RetryError, is_expected
+from informer.controller._failing_parts import Failing, FailingParts
+from informer.controller._failures import event_cause, is_expected
 from informer.controller._writes.events import RECONCILE_FAILED, Trouble
 from informer.controller._writes.reconcile_writer import Reconciled
 
@@ -34,7 +34,7 @@ class _Failure(NamedTuple):
     Attributes:
         since: The event loop's time at the first failure.
         reconciled: The object of the last reconcile. None for a singleton.
-        cause: The description of the last exception. It is empty for a `RetryError`, which gets no Event.
+        cause: The description of the last exception. It is empty if the failure gets no Event.
     """
 
     since: float
@@ -47,26 +47,29 @@ class _Failure(NamedTuple):
 
 
 class FailingKeys:
-    """The keys whose last reconcile raised an exception."""
+    """The keys whose last reconcile raised an exception, or that have a failing part.
+
+    Attributes:
+        parts: The parts that keep failing in `PassResults.collect`.
+    """
 
     def __init__(self, controller: str) -> None:
         self._controller = controller
         self._clock: Callable[[], float] = time.monotonic  # replaced by that of the loop, which may not be running yet
         self._failures: dict[str, _Failure] = {}
         self._warnings: dict[str, asyncio.Handle] = {}
-
-    def __len__(self) -> int:
-        return len(self._failures)
+        self.parts = FailingParts()
 
     def on_reconcile(self, key: str, uid: str) -> None:
         """End the series of a key whose object has been recreated."""
+        self.parts.on_reconcile(key, uid)
         if key in self._failures and self._failures[key].uid != uid:
-            self.forget(key)
+            self.on_success(key)
 
     def on_failure(self, key: str, reconciled: Reconciled | None, error: Exception) -> None:
         """Start or continue the series of a key."""
         self._clock = asyncio.get_running_loop().time
-        cause = "" if isinstance(error, RetryError) else _describe(error, reconciled)
+        cause = event_cause(error, reconciled.object.namespace) if reconciled else ""
         earlier = self._failures.get(key)
         self._failures[key] = _Failure(self._clock() if earlier is None else earlier.since, reconciled, cause)
         if is_expected(error) and key not in self._warnings:
@@ -78,41 +81,43 @@ class FailingKeys:
         extra = {"controller": self._controller, "key": key}
         _log.warning("controller %s: %s failed: %s (%s)", self._controller, key, cause, STILL_FAILING, extra=extra)
 
-    def forget(self, key: str) -> None:
-        """End the series of a key that has succeeded, or whose object was deleted."""
+    def on_success(self, key: str) -> None:
+        """End a key's series of failed reconciles. Its parts may still be failing."""
         self._failures.pop(key, None)
         if key in self._warnings:
             self._warnings.pop(key).cancel()
+
+    def forget(self, key: str) -> None:
+        """End every series of a key whose object was deleted."""
+        self.on_success(key)
+        self.parts.forget(key)
 
     def clear(self) -> None:
         """End every series, because the controller has stopped."""
         for key in [*self._failures]:
             self.forget(key)
+        self.parts.clear()
 
-    @property
-    def oldest_seconds(self) -> float:
-        """The age of the oldest series, or 0 if there is none."""
-        now = self._clock()
-        return max((now - failure.since for failure in self._failures.copy().values()), default=0.0)
+    def ages(self) -> dict[str, float]:
+        """Return the age in seconds of each failing key's longest series."""
+        return {one.key: one.seconds for one in self._shortest_first()}
 
     def troubles(self) -> Iterator[Trouble]:
-        """Yield a warning for each object that has been failing for a minute."""
-        now = self._clock()
-        for since, reconciled, cause in self._failures.values():
-            if reconciled is not None and cause and now - since >= _EVENT_AFTER_SECONDS:
+        """Yield a warning for each object that has been failing for a minute, with the cause of its longest series."""
+        longest = {one.key: one for one in self._shortest_first() if one.cause}
+        for _, reconciled, seconds, cause in longest.values():
+            if reconciled is not None and seconds >= _EVENT_AFTER_SECONDS:
                 message = partial(_failure_message, self._controller, cause)
                 yield Trouble(
                     reconciled.resource, reconciled.object, RECONCILE_FAILED, (self._controller, cause), message
                 )
 
-
-def _describe(error: Exception, reconciled: Reconciled | None) -> str:
-    """Describe an exception without its text, which may quote a Secret to anyone who can read Events."""
-    name = type(error).__name__
-    refusal = Refusal.of(error)
-    if refusal and reconciled:
-        return f"{name} ({refusal.event_text(reconciled.object.namespace)})"
-    return f"{name} (HTTP {error.status})" if isinstance(error, ApiError) and error.status else name
+    def _shortest_first(self) -> list[Failing]:
+        """Return the series of failed reconciles together with those of failed parts."""
+        now = self._clock()
+        failures = self._failures.copy().items()
+        reconciles = [Failing(key, one.reconciled, now - one.since, one.cause) for key, one in failures]
+        return sorted(self.parts.current() + reconciles, key=lambda one: one.seconds)
 
 
 def _failure_message(controller: str, cause: str) -> str:
