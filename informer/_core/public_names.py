@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from types import LazyImportType
 from typing import Any
 
 
@@ -11,6 +12,7 @@ def publish_exceptions(package: Mapping[str, Any]) -> None:
 
     Other classes keep their module, because `inspect` and `typing` need it to find their source and annotations.
     """
-    for value in map(package.get, package["__all__"]):
+    for exported in map(package.get, package["__all__"]):
+        value = exported.resolve() if isinstance(exported, LazyImportType) else exported  # with `-X lazy_imports=all`
         if isinstance(value, type) and issubclass(value, BaseException):
             value.__module__ = package["__name__"]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import date, datetime
 from functools import partial
 from importlib import import_module
-from types import CellType, FunctionType, SimpleNamespace
+from types import CellType, FunctionType, LazyImportType, SimpleNamespace
 from typing import Any, Literal, Optional, TypeGuard
 
 import attrs
@@ -179,17 +179,23 @@ def _with_hidden_types(cls: type, annotations: Mapping[str, Any], scope: Mapping
     def hides_a_type(name: str, member: Any) -> bool:
         if isinstance(member, type) or typing.get_origin(member):
             return False  # the class has its own type of that name
+        if name not in annotations and not hasattr(member, "__get__"):
+            return False  # neither an attribute nor a method has that name
+        outer = scope.get(name)
+        if isinstance(outer, LazyImportType):
+            outer = outer.resolve()  # only this import, because another one may name an optional package
         # A decorator may have removed a default after it had hidden the type. The annotation then lacks that type.
-        if name not in members and scope.get(name) in declarations.parts(annotations.get(name)):
+        if name not in members and outer in declarations.parts(annotations.get(name)):
             return False
-        return isinstance(scope.get(name), type) and (name in annotations or hasattr(member, "__get__"))
+        return isinstance(outer, type)
 
     hidden = {name for name in annotate.__code__.co_names if hides_a_type(name, members.get(name))}
     if not hidden:
         return annotations
     cells["__classdict__"] = CellType({name: member for name, member in members.items() if name not in hidden})
     unhidden = FunctionType(annotate.__code__, annotate.__globals__, closure=(*cells.values(),))
-    return annotationlib.call_annotate_function(unhidden, annotationlib.Format.FORWARDREF, owner=cls)
+    # With `owner=cls`, Python would look in the class again if any annotation raises, as a failing lazy import does.
+    return annotationlib.call_annotate_function(unhidden, annotationlib.Format.FORWARDREF)
 
 
 def _scope(cls: type, local_classes: Mapping[str, type]) -> dict[str, Any]:
@@ -412,7 +418,22 @@ def _is_typed_dict(cls: type) -> bool:
     return issubclass(cls, dict) and hasattr(cls, "__required_keys__")
 
 
+def has_extra_items(cls: Any) -> bool:
+    """Return whether a TypedDict promises to hold undeclared keys. A subclass does not record what it inherits."""
+    if getattr(cls, "__closed__", None):
+        return False
+    extra_items = getattr(cls, "__extra_items__", typing.NoExtraItems)
+    if extra_items is typing.NoExtraItems:
+        return any(has_extra_items(typing.get_origin(base) or base) for base in getattr(cls, "__orig_bases__", ()))
+    if is_qualifier(extra_items):
+        (extra_items,) = typing.get_args(extra_items)
+    return extra_items not in (typing.Never, typing.NoReturn)
+
+
 def _describe_typed_dict(cls: Any, local_classes: Mapping[str, type]) -> Description:
+    if has_extra_items(cls):
+        fix = "use dict[str, ...] to receive every key, or remove extra_items to receive only the declared keys"
+        raise UnenforcedError(cls.__name__, "extra_items", fix)
     attributes = []
     for name in _annotations(cls):
         hint, owner = hint_and_owner(cls, name, local_classes)

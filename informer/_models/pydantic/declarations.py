@@ -19,6 +19,10 @@ def refuse_unenforced(hint: Any) -> None:
         cls = schema.get("cls")
         if cls is None or schema["type"] not in {"model", "dataclass", "typed-dict"}:
             continue
+        if schema["type"] == "typed-dict" and schema.get("extra_behavior") != "allow" and classes.has_extra_items(cls):
+            raise UnenforcedError(
+                cls.__name__, "extra_items only in a generic base", "repeat extra_items in the subclass"
+            )
         if schema.get("root_model"):
             _refuse_msgspec_constraints(cls, "root")
         for field in pydantic_schemas.fields(schema, schema.get("config", {})):

@@ -103,8 +103,9 @@ class Normalizer:
         kept = dict.fromkeys(node.null_if_absent, RAW_NULL)
         for key, raw in found.items():
             value_node = node.fields.get(key, node.item)
-            if value_node is None:
+            if value_node is None or (node.has_typed_extras and key not in node.fields):
                 self._note_undeclared(node, key, found, path)
+            if value_node is None:
                 if not (node.forbids_unknown and key in self.rejected_keys):
                     kept[key] = raw
             elif raw != RAW_NULL:

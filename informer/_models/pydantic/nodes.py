@@ -81,7 +81,8 @@ class Node:
         literals: The values that the type lists in a `Literal`.
         empty: The JSON that replaces null in a required list or map; see `Shape.empty`.
         fields: The node of each key of a class.
-        item: The node of the items of a list, or of the values of a map.
+        item: The node of the items of a list, of the values of a map, or of the typed undeclared keys of a class.
+        has_typed_extras: `item` stands only for undeclared keys, as typed by `extra_items` or `__pydantic_extra__`.
         drop_if_null: The keys that must be removed when they are null, so that pydantic applies their default.
         null_if_absent: The keys that have no default but accept None. They are added as null when they are absent.
         secret_keys: The keys whose values are never quoted.
@@ -104,6 +105,7 @@ class Node:
     empty: bytes = b""
     fields: dict[str, Node] = Factory(dict)
     item: Node | None = None
+    has_typed_extras: bool = False
     drop_if_null: set[str] = Factory(set)
     null_if_absent: set[str] = Factory(set)
     secret_keys: set[str] = Factory(set)
@@ -168,8 +170,10 @@ class NodeTree:
         if len(classes) > 1 and not node.allows_coercion:
             self._unions.append((node, classes))
         items = [_Branch(item, config) for schema, config in branches for item in _item_schemas(schema)]
-        if items:
-            node.item = self._node(items)
+        extras = [_Branch(extra, config) for schema, config in classes if (extra := _extras_schema(schema))]
+        node.has_typed_extras = bool(extras) and not items
+        if items or extras:
+            node.item = self._node([*items, *extras])
         return node
 
     def _key_time_rule(self, branches: Sequence[_Branch]) -> times.TimeRule | None:
@@ -324,6 +328,14 @@ def _item_schemas(schema: Schema) -> Sequence[Schema]:
         return [items]
     # A tuple has a list of schemas: one for `tuple[int, ...]`, or one for each position.
     return [*items, _BY_POSITION] if len(items) > 1 else [*items]
+
+
+def _extras_schema(schema: Schema) -> Schema | None:
+    """Return the schema of the undeclared keys of a class, unless they may have any value."""
+    while "schema" in schema:  # skip the class's validators
+        schema = schema["schema"]
+    extras: Schema = schema.get("extras_schema", _ANY)
+    return None if extras == _ANY else extras
 
 
 def _expected(schema: Schema) -> Expected:
