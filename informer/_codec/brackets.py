@@ -84,9 +84,18 @@ def deeper_than(limit: int, text: bytes, most_objects: int = sys.maxsize) -> boo
     # Even in an input with many braces, most cannot add depth: they are empty, as in managedFields, or in a string.
     if text.translate(None, _NO_BRACE_OR_QUOTE).count(b'{"') < left:
         return False
-    steps = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
-    outside_strings = b"".join(steps.split(b'"')[::2])
-    return max(accumulate(memoryview(outside_strings).cast("b")), default=0) > limit
+    steps = _brackets_outside_strings(text).translate(_STEPS)
+    return max(accumulate(memoryview(steps).cast("b")), default=0) > limit
+
+
+def count_objects(text: bytes) -> int:
+    """Return how many objects JSON has at any depth, including the outermost one."""
+    return _brackets_outside_strings(text).count(b"{")
+
+
+def _brackets_outside_strings(text: bytes) -> bytes:
+    structure = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NO_STRUCTURE).replace(b'""', b"")
+    return b"".join(structure.split(b'"')[::2])
 
 
 def members(data: bytes | bytearray | memoryview) -> dict[str, memoryview]:

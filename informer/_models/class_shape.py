@@ -8,18 +8,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property, partial
 from typing import Any
 
 from attrs import define
 from msgspec import Raw
 
-from informer._core.problems import Path, Problem
+from informer._core.problems import MAX_PROBLEMS, JsonType, Path, Problem
 from informer._models import decode_errors
-from informer._models.expected import MISSING, object_problem
+from informer._models.expected import MISSING, LazyProblem, object_problem
 from informer._models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
-from informer._models.keys import Field, KeyMatcher
+from informer._models.keys import Field, KeyMatcher, by_folded_name
 from informer._models.shapes import NULL, FastPaths, Plain, Shape, split_object, without_null
 from informer._models.spelling import fold, missed_key, missing_field
 from informer._models.tags import Outline, Tag
@@ -40,17 +40,23 @@ class ClassShape(Shape):
     fields: list[Field]
     matcher: KeyMatcher | None
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def may_accept(self, _json_type: JsonType) -> bool:
+        return False
+
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         found = self._decode(split_object, raw, path, problems)
         if found is None:
             return None
-        keys = self.matcher.match(found) if self.matcher else {field: field.attribute.key for field in self.fields}
+        keys = self.matcher.match(found) if self.matcher else self._declared_keys
 
         problems_before = len(problems)
         arguments = self._read_arguments(found, keys, path, problems)
         if self.matcher:
             for field, key in self.matcher.missed_keys(found, keys):
-                problems.append(missed_key(self.matcher.class_name, field.attribute.name, keys[field], (*path, key)))
+                own_key = keys.get(field, field.attribute.key)
+                problems.append(
+                    partial(missed_key, self.matcher.class_name, field.attribute.name, own_key, (*path, key))
+                )
         if len(problems) > problems_before:
             return None
 
@@ -59,14 +65,31 @@ class ClassShape(Shape):
         except MemoryError, RecursionError:
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a validator of the class may raise anything
-            reason = decode_errors.describe_rejection(error)
-            culprit = self._find_culprit(error, arguments)
-            if culprit is None:
-                problems.append(object_problem(raw, path, reason))
-            else:
-                key = keys[culprit]
-                problems.append(culprit.shape.expected.problem(bytes(found.get(key, b"")), (*path, key), reason))
+            problems.append(partial(self._rejection, error, arguments, raw, path, keys))
             return None
+
+    def _rejection(
+        self, error: Exception, arguments: Mapping[str, Any], raw: bytes, path: Path, keys: Mapping[Field, str]
+    ) -> Problem:
+        """Return the problem for an exception from the constructor."""
+        reason = decode_errors.describe_rejection(error)
+        culprit = self._find_culprit(error, arguments)
+        if culprit is None:
+            return object_problem(raw, path, reason)
+        key = keys.get(culprit, culprit.attribute.key)
+        return culprit.shape.expected.problem(bytes(split_object(raw).get(key, b"")), (*path, key), reason)
+
+    @cached_property
+    def _declared_keys(self) -> Mapping[Field, str]:
+        return {field: field.attribute.key for field in self.fields}
+
+    def spelled_like(self, key: str) -> Sequence[Field]:
+        """Return the attributes whose key or argument differs from `key` only in case and word separators."""
+        return self._by_folded_name.get(fold(key), ())
+
+    @cached_property
+    def _by_folded_name(self) -> Mapping[str, Sequence[Field]]:
+        return by_folded_name(self.fields)
 
     def key_of(self, field: Field, found: Mapping[str, Raw]) -> str | None:
         """Return the key under which an object has an attribute, or None."""
@@ -91,26 +114,28 @@ class ClassShape(Shape):
         )
 
     def _read_arguments(
-        self, found: Mapping[str, Raw], keys: Mapping[Field, str], path: Path, problems: list[Problem]
+        self, found: Mapping[str, Raw], keys: Mapping[Field, str], path: Path, problems: list[LazyProblem]
     ) -> dict[str, Any]:
         """Return the constructor's arguments. An absent or null field is left out, so that it gets its default."""
-        arguments: dict[str, Any] = dict.fromkeys(self._none_by_default())
-        for field, key in keys.items():
-            raw = bytes(found.get(key, b""))
+        arguments: dict[str, Any] = dict.fromkeys(self._none_by_default)
+        for field in self.fields:
+            if field not in keys or keys[field] not in found:
+                if field.must_be_present:
+                    problems.append(partial(_absent_field, field, found, keys, path))
+                continue
+            if len(problems) > MAX_PROBLEMS:
+                return arguments
+            key = keys[field]
+            raw = bytes(found[key])
             if raw == NULL and field.must_be_present:
                 raw = field.shape.empty or NULL  # Go writes an empty list or map as null
-            if raw not in {b"", NULL}:
+            if raw != NULL:
                 arguments[field.argument] = field.shape.read(raw, (*path, key), problems)
-            elif field.must_be_present and raw == NULL:
-                problems.append(field.shape.expected.problem(raw, (*path, key), MISSING))
             elif field.must_be_present:
-                undeclared = found.keys() - keys.values()
-                was_seen = bool(field.seen_keys)
-                # Use the spelling of other objects, because the API server would prune a fix under any other key.
-                missing = (*path, field.fast_key)
-                problems.append(missing_field(field.shape.expected, missing, undeclared, was_seen=was_seen))
+                problems.append(field.shape.expected.lazy_problem(raw, (*path, key), MISSING))
         return arguments
 
+    @cached_property
     def _none_by_default(self) -> list[str]:
         """Return the arguments that have no default but accept None. Like a Go pointer, such a field may be absent."""
         return [field.argument for field in self.fields if field.attribute.required and field.shape.nullable]
@@ -148,8 +173,16 @@ class ClassShape(Shape):
             struct = struct_type(fields, [*self.matcher.ignored_keys], forbid_unknown=True)
         else:
             struct = struct_type(fields, [], forbid_unknown=False)
-        visited[self] = FastPath(struct, generate_builder(fields, self.construct, self._none_by_default()))
+        visited[self] = FastPath(struct, generate_builder(fields, self.construct, self._none_by_default))
         return visited[self]
+
+
+def _absent_field(field: Field, found: Mapping[str, Raw], keys: Mapping[Field, str], path: Path) -> Problem:
+    """Return the problem for a required field that an object lacks."""
+    read = {*keys.values()}
+    undeclared = (key for key in found if key not in read)
+    # Use the spelling of other objects, because the API server would prune a fix under any other key.
+    return missing_field(field.shape.expected, (*path, field.fast_key), undeclared, was_seen=bool(field.seen_keys))
 
 
 def _own_validator_raises(field: Field, arguments: Mapping[str, Any], error: Exception) -> bool:

@@ -21,7 +21,8 @@ from typing import Any
 import msgspec
 from attrs import define
 
-from informer._core.problems import Path, Problem
+from informer._core.problems import Path
+from informer._models.expected import LazyProblem
 from informer._models.shapes import Shape
 
 _RAISED = object()
@@ -55,12 +56,12 @@ class Converted(Shape):
     def literals(self) -> tuple[object, ...]:
         return self.declared.literals if self.declared else ()
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         # The JSON is decoded afresh for each use, and `value` is copied, because a converter may mutate its input.
         if self.declared is None or self._decodes_base64(raw):
             return json.loads(raw)
 
-        type_problems: list[Problem] = []
+        type_problems: list[LazyProblem] = []
         value = self.declared.read(raw, path, type_problems)
         if type_problems:
             if self._repairs(raw):
@@ -87,7 +88,7 @@ class Converted(Shape):
 
     def _is_valid(self, result: object) -> bool:
         assert self.declared is not None
-        problems: list[Problem] = []
+        problems: list[LazyProblem] = []
         self.declared.read(msgspec.json.encode(result, enc_hook=str), (), problems)
         return not problems
 

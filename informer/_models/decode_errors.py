@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -20,7 +20,7 @@ from attrs import evolve
 
 from informer._codec import fields, raw_json
 from informer._core.credential_patterns import mask_message
-from informer._core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt
+from informer._core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt, first_findings
 
 type Decode = Callable[[bytes], object]
 
@@ -55,7 +55,8 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
         return [Problem((), "", "nested too deeply to be decoded")]
     try:
         values = fields.Values(raw)
-        found = _from_pydantic(error, values) or _from_cattrs(error, values, ()) or _from_msgspec(error, raw, decode)
+        found = _from_pydantic(error, values) or first_findings(_from_cattrs(error, values, ()))
+        found = found or _from_msgspec(error, raw, decode)
         if decode and _paths_start_below_root(found, error, raw, decode):
             found = [evolve(problem, no_command=_ONLY_A_PART) for problem in found]
     except Exception:  # noqa: BLE001 - the exception only looked like a decoder's
@@ -286,10 +287,9 @@ def _truncate_after_invalid_entry(raw: bytes, path: Path, fails_alike: Callable[
 
 
 def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
-    errors = getattr(error, "errors", None)
-    if not callable(errors):
+    if not callable(getattr(error, "errors", None)):
         return []
-    problems = [_pydantic_problem(details, values) for details in errors()]
+    problems = [_pydantic_problem(details, values) for details in first_findings(pydantic_errors(error))]
     # Each branch of a union reports its own error, and a value of any branch's type would fix the field.
     types: dict[Path, list[JsonType]] = {}
     for problem in problems:
@@ -300,11 +300,18 @@ def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 
+def pydantic_errors(error: Any) -> list[Any]:
+    """Return the entries of a `ValidationError`. pydantic cannot return only the first, but most of its time is for URLs."""
+    is_pydantic_2 = type(error).__module__.startswith("pydantic_core")
+    entries: list[Any] = error.errors(include_url=False) if is_pydantic_2 else error.errors()
+    return entries
+
+
 def rejected_argument(error: Exception) -> object:
     """Return the name of the first argument that the constructor of a pydantic dataclass has rejected, or None."""
     if not type(error).__module__.startswith("pydantic_core") or not hasattr(error, "errors"):
         return None
-    return next(iter(error.errors()[0]["loc"]), None)
+    return next(iter(pydantic_errors(error)[0]["loc"]), None)
 
 
 def pydantic_message(details: Mapping[str, Any]) -> str:
@@ -360,23 +367,21 @@ def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
 # ---------------------------------------------------------------------- cattrs
 
 
-def _from_cattrs(error: BaseException, values: fields.Values, path: Path) -> list[Problem]:
-    """Return the problems in an exception group. cattrs nests one group per class or collection."""
+def _from_cattrs(error: BaseException, values: fields.Values, path: Path) -> Iterator[Problem]:
+    """Yield the problems in an exception group. cattrs nests one group per class or collection."""
     if not isinstance(error, BaseExceptionGroup):
-        return []
-    found = []
+        return
     for inner in error.exceptions:
         notes = getattr(inner, "__notes__", ())
         inner_path = path
         for note in notes:
             inner_path = _extend_by_note(note, values, inner_path)
         if isinstance(inner, BaseExceptionGroup):
-            found += _from_cattrs(inner, values, inner_path)
+            yield from _from_cattrs(inner, values, inner_path)
             continue
         value = values.at(inner_path) if inner_path != path else None
         type_names = [getattr(getattr(note, "type", None), "__name__", "") for note in notes[-1:]]
-        found.append(_invalid_value(() if value is None else inner_path, value, describe(inner), type_names=type_names))
-    return found
+        yield _invalid_value(() if value is None else inner_path, value, describe(inner), type_names=type_names)
 
 
 def _extend_by_note(note: object, values: fields.Values, path: Path) -> Path:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime
+from functools import partial
 from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 from msgspec import Struct
 
 from informer._core.problems import A_TIME, JsonType, Path, Problem, are_plain
 from informer._models import leaves
+
+type LazyProblem = Callable[[], Problem]
+"""Builds a problem if it is to be reported. That costs 20 µs, and the failing branches of a union are never reported."""
 
 
 class Expected(NamedTuple):
@@ -39,6 +43,10 @@ class Expected(NamedTuple):
             expected_types=self.types,
             expected_is_plain=self.is_plain,
         )
+
+    def lazy_problem(self, raw: bytes, path: Path, reason: str) -> LazyProblem:
+        """Return a function that calls `problem` with these arguments."""
+        return partial(self.problem, raw, path, reason)
 
 
 UNSPECIFIED = Expected((), "")

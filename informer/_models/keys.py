@@ -4,10 +4,10 @@ An attribute of an attrs class or a dataclass usually names no key, so `pod_ip` 
 exact keys, and would silently skip `podIP` as unknown. The fast path therefore rejects every key that it has not been
 told about, and such an object arrives at `KeyMatcher.match`, which does this:
 
-1. Sort the undeclared keys into other spellings of an attribute, and keys to ignore (`_other_spellings`).
+1. Sort the undeclared keys into other spellings of an attribute, and keys to ignore (`_other_spellings`, `_ignore`).
 2. Choose one key for each attribute that the object spells in several ways (`_choose`).
 3. Record the chosen keys, and have the fast path regenerated if it should expect other keys (`_learn`).
-4. Warn if a key that is ignored looks like a typo for an attribute that no object has had (`_check_for_typos`).
+4. Warn if a key that is ignored looks like a typo for an attribute that no object has had (`_check_for_typo`).
 
 Once a key is ignored, the fast path skips it, so the checks of spelling cost nothing for later objects. Another style of
 a key that the class names is never ignored, because it can make an object invalid (`missed_keys`).
@@ -18,6 +18,7 @@ What has been learned affects only speed and hints. The instance that an object 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 
 from attrs import Factory, define
 from msgspec import Raw
@@ -25,7 +26,7 @@ from msgspec import Raw
 from informer._models.classes import Attribute
 from informer._models.fast_path import MAX_IGNORED_KEYS, RAW_NULL, can_be_struct_key
 from informer._models.shapes import Shape
-from informer._models.spelling import fold, is_typo, nearest_first, warn_of_typo
+from informer._models.spelling import ComparedKeys, fold, is_typo, nearest_first, warn_of_typo
 
 _MAX_SEEN_KEYS = 4
 
@@ -52,14 +53,10 @@ class Field:
         """The name of the constructor's argument."""
         return self.attribute.argument
 
-    @property
+    @cached_property
     def must_be_present(self) -> bool:
         """Whether an object without a value for this attribute is invalid."""
         return self.attribute.required and not self.shape.nullable
-
-    def is_spelled(self, key: str) -> bool:
-        """Return whether `key` differs from this attribute's key or argument only in case and word separators."""
-        return fold(key) in {fold(self.attribute.key), fold(self.argument)}
 
 
 @define(eq=False)
@@ -78,61 +75,89 @@ class KeyMatcher:
     invalidate_fast_path: Callable[[], None]
     ignored_keys: set[str] = Factory(set)
     _warned: set[Field] = Factory(set)
+    _compared: ComparedKeys = Factory(ComparedKeys)
+
+    # These indexes are made on first use, because `fields` is filled after the matcher is created.
+    @cached_property
+    def _by_key(self) -> Mapping[str, Field]:
+        return {field.attribute.key: field for field in self.fields}
+
+    @cached_property
+    def _by_folded_name(self) -> Mapping[str, Sequence[Field]]:
+        return by_folded_name(self.fields)
+
+    def _spelled_like(self, key: str) -> Sequence[Field]:
+        """Return the attributes whose key or argument differs from `key` only in case and word separators."""
+        return self._by_folded_name.get(fold(key), ())
 
     def match(self, found: Mapping[str, Raw]) -> dict[Field, str]:
-        """Return the key of each attribute in one object. An attribute that the object lacks gets its declared key."""
-        keys = {field: field.attribute.key for field in self.fields}
-        undeclared = sorted(found.keys() - self.ignored_keys - {*keys.values()})
-        other_spellings, unread = self._other_spellings(undeclared)
-        for field, spellings in other_spellings.items():
-            keys[field] = _choose(field.attribute.key, spellings, found)
+        """Return the key of each attribute that one object has."""
+        keys = {self._by_key[key]: key for key in found if key in self._by_key}
+        undeclared = self._undeclared(found) if len(keys) < len(found) else ()
+        if undeclared:
+            for field, spellings in self._other_spellings(undeclared).items():
+                keys[field] = _choose(field.attribute.key, spellings, found)
         for field, key in keys.items():
-            if key in found:
+            if key not in field.seen_keys:
                 self._learn(field, key)
-        self._check_for_typos(unread)
+        for key in undeclared:
+            if self._is_unrelated(key):
+                self._ignore(key)
+                self._check_for_typo(key)
         return keys
 
     def missed_keys(self, found: Mapping[str, Raw], keys: Mapping[Field, str]) -> Iterator[tuple[Field, str]]:
         """Yield each optional attribute whose value an object has only under a key that the class does not read."""
-        unread = found.keys() - self.ignored_keys - {*keys.values()}
-        if not unread:
+        if len(keys) == len(found):
             return
-        with_value = {fold(key): key for key in sorted(unread) if found[key] != RAW_NULL}
-        for field, key in keys.items():
-            if field.must_be_present or found.get(key, RAW_NULL) != RAW_NULL:
-                continue
-            if fold(key) in with_value:
-                yield field, with_value[fold(key)]
+        read = {*keys.values()}
+        with_value = {fold(key): key for key in self._undeclared(found) if key not in read and found[key] != RAW_NULL}
+        for name, other_style in with_value.items():
+            for field in self._by_folded_name.get(name, ()):
+                key = keys.get(field, field.attribute.key)
+                if field.must_be_present or found.get(key, RAW_NULL) != RAW_NULL:
+                    continue
+                if fold(key) == name:
+                    yield field, other_style
 
     def key_of(self, field: Field, found: Mapping[str, Raw]) -> str | None:
         """Return the key under which an object has one attribute, or None. Unlike `match`, this learns nothing."""
         declared_key = field.attribute.key
         if field.attribute.key_is_derived and found.get(declared_key, RAW_NULL) == RAW_NULL:
-            undeclared = found.keys() - self.ignored_keys - {other.attribute.key for other in self.fields}
-            if spellings := [key for key in undeclared if field.is_spelled(key)]:
+            spellings = [key for key in self._undeclared(found) if field in self._spelled_like(key)]
+            if spellings:
                 return _choose(declared_key, spellings, found)
         return declared_key if declared_key in found else None
 
-    def _other_spellings(self, undeclared: Sequence[str]) -> tuple[dict[Field, list[str]], list[str]]:
-        """Return the undeclared keys that each attribute accepts, and those that are ignored from now on."""
-        spellings: dict[Field, list[str]] = {}
-        unread = []
-        for key in undeclared:
-            accepting = [field for field in self.fields if field.attribute.key_is_derived and field.is_spelled(key)]
-            for field in accepting:
-                spellings.setdefault(field, []).append(key)
-            if not accepting and all(fold(key) != fold(field.attribute.key) for field in self.fields):
-                self._ignore(key)
-                unread.append(key)
-        return spellings, unread
+    def _undeclared(self, found: Mapping[str, Raw]) -> list[str]:
+        """Return the keys of an object that are neither declared nor ignored yet."""
+        return sorted([key for key in found if key not in self._by_key and key not in self.ignored_keys])
 
-    def _check_for_typos(self, unread: Sequence[str]) -> None:
-        never_seen = [field for field in self.fields if not field.seen_keys]
-        for key in unread:
-            for field in never_seen:
-                if field not in self._warned and is_typo(field.attribute.key, key):
-                    self._warned.add(field)
-                    warn_of_typo(self.class_name, field.argument, field.attribute.key, key)
+    def _other_spellings(self, undeclared: Sequence[str]) -> dict[Field, list[str]]:
+        """Return the undeclared keys that each attribute accepts."""
+        spellings: dict[Field, list[str]] = {}
+        for key in undeclared:
+            for field in self._spelled_like(key):
+                if field.attribute.key_is_derived:
+                    spellings.setdefault(field, []).append(key)
+        return spellings
+
+    def _is_unrelated(self, key: str) -> bool:
+        """Return whether an undeclared key is neither read by an attribute nor another style of a declared key."""
+        for field in self._spelled_like(key):
+            if field.attribute.key_is_derived or fold(key) == fold(field.attribute.key):
+                return False
+        return True
+
+    def _check_for_typo(self, key: str) -> None:
+        if not self._compared.admit(key):
+            return
+        for field in self.fields:
+            if field.seen_keys or field in self._warned:
+                continue
+            if is_typo(field.attribute.key, key):
+                self._warned.add(field)
+                warn_of_typo(self.class_name, field.argument, field.attribute.key, key)
 
     def _ignore(self, key: str) -> None:
         if len(self.ignored_keys) >= MAX_IGNORED_KEYS:
@@ -142,8 +167,8 @@ class KeyMatcher:
             self.invalidate_fast_path()
 
     def _learn(self, field: Field, key: str) -> None:
-        """Record that an object has `field` under `key`."""
-        if key in field.seen_keys or len(field.seen_keys) >= _MAX_SEEN_KEYS:
+        """Record that an object has `field` under a new `key`."""
+        if len(field.seen_keys) >= _MAX_SEEN_KEYS:
             return
         if self._should_expect(field, key):
             field.fast_key = key
@@ -157,6 +182,15 @@ class KeyMatcher:
         if not can_be_struct_key(key):
             return False
         return all(key != other.fast_key for other in self.fields)  # a Struct cannot have the same key twice
+
+
+def by_folded_name(fields: Sequence[Field]) -> Mapping[str, Sequence[Field]]:
+    """Index attributes by the folded forms of their keys and of their arguments."""
+    index: dict[str, list[Field]] = {}
+    for field in fields:
+        for name in {fold(field.attribute.key), fold(field.argument)}:
+            index.setdefault(name, []).append(field)
+    return index
 
 
 def _choose(declared_key: str, spellings: Sequence[str], found: Mapping[str, Raw]) -> str:

@@ -21,6 +21,7 @@ from typing import Any, Protocol, Self
 import msgspec
 
 from informer._codec.raw_json import decode_json
+from informer._core.problems import JsonType
 from informer._models.pydantic import types as pydantic_types
 from informer.checks._field_checks import FieldCheck
 
@@ -45,11 +46,13 @@ class LeafType:
     Attributes:
         cls: The class of the values.
         check: Decides which JSON values are valid, and describes them for error messages. Its path is not used.
+        json_types: The JSON types that a valid value can have.
     """
 
-    def __init__(self, cls: type[LeafValue], check: FieldCheck) -> None:
+    def __init__(self, cls: type[LeafValue], check: FieldCheck, json_types: tuple[JsonType, ...]) -> None:
         self.cls = cls
         self.check = check
+        self.json_types = json_types
         # Most objects repeat the same few values, and parsing one takes about 8 µs.
         self._read_cached = lru_cache(256)(self._read)
 
@@ -92,11 +95,14 @@ def serializing(*, keeps_json_types: bool) -> Iterator[None]:
         _keeps_json_types.reset(token)
 
 
-def leaf_type[LeafClass: type[LeafValue]](check: FieldCheck) -> Callable[[LeafClass], LeafClass]:
+def leaf_type[LeafClass: type[LeafValue]](
+    check: FieldCheck, json_types: tuple[JsonType, ...] = ("string",)
+) -> Callable[[LeafClass], LeafClass]:
     """Declare the decorated class as a leaf type. Its instances must be immutable, because objects share them.
 
     Args:
         check: The check that accepts exactly the JSON values that the class can parse.
+        json_types: The JSON types of those values.
     """
 
     def pydantic_schema(cls: Any, _source: object, _handler: object) -> Any:
@@ -115,7 +121,7 @@ def leaf_type[LeafClass: type[LeafValue]](check: FieldCheck) -> Callable[[LeafCl
         return pydantic_types.schema(cls, read=read, write=write, written_as="str_schema")
 
     def declare(cls: LeafClass) -> LeafClass:
-        _declared[cls] = LeafType(cls, check)
+        _declared[cls] = LeafType(cls, check, json_types)
         cls.__get_pydantic_core_schema__ = classmethod(pydantic_schema)  # type: ignore[attr-defined]
         return cls
 

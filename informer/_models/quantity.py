@@ -27,7 +27,7 @@ _ARITHMETIC = Context(_DIGITS, ROUND_UP, MIN_EMIN, MAX_EMAX)
 _PADDING = re.compile(r"(.?[<>^])?([1-9][0-9]*)?s?", re.DOTALL)
 
 
-@leaf_type(field_checks.quantity("value"))
+@leaf_type(field_checks.quantity("value"), ("string", "number"))
 class Quantity(Decimal):
     """A Kubernetes resource quantity, such as `500m` or `1Gi`, as an exact `Decimal`.
 

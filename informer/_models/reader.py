@@ -1,8 +1,9 @@
 """`Reader`: turn an object into an instance of a model, or into the list of fields that make it invalid.
 
-1. Add `apiVersion` and `kind` if the model declares them, because list items may lack them (`_with_type_meta`).
-2. Try the fast path, which is generated on first use and again whenever the slow path has learned a new key.
-3. If the fast path raises, read the object with the model's shape, which has the final word and names every problem.
+1. Reject an object with so many nested objects that reading it could block the event loop (`_has_too_many_objects`).
+2. Add `apiVersion` and `kind` if the model declares them, because list items may lack them (`_with_type_meta`).
+3. Try the fast path, which is generated on first use and again whenever the slow path has learned a new key.
+4. If the fast path raises, read the object with the model's shape, which has the final word and names the problems.
 """
 
 from __future__ import annotations
@@ -14,12 +15,15 @@ from typing import Any, get_origin
 
 import msgspec
 
+from informer._codec import brackets, fields
+from informer._core.constant_reasons import constant
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem
+from informer._core.problems import Problem, first_findings
 from informer._core.resource import Resource, built_in_kind
 from informer._models import leaves
 from informer._models.class_shape import ClassShape
 from informer._models.classes import is_generated
+from informer._models.expected import LazyProblem
 from informer._models.hints import ShapeBuilder
 from informer._models.pydantic.models import PydanticShape
 from informer._models.pydantic.schemas import classes_in
@@ -27,6 +31,10 @@ from informer._models.secret_fields import SecretFields
 from informer._models.shapes import Shape
 
 _METADATA_ONLY_KEYS = frozenset({"apiVersion", "kind", "metadata"})
+MAX_NESTED_OBJECTS = 100_000
+"""How many JSON objects a valid object may contain outside `metadata`. Each may be tried with every class of a union."""
+_BYTES_OF_MAX_OBJECTS = MAX_NESTED_OBJECTS * len(b"{},")
+_TOO_MANY_OBJECTS = constant("has more than 100,000 nested objects outside metadata, which is the limit for a model")
 
 
 class UnfitError(ValueError):
@@ -136,6 +144,8 @@ class Reader[T]:
         Raises:
             UnfitError: The object is invalid for the model.
         """
+        if len(obj.raw) > _BYTES_OF_MAX_OBJECTS and _has_too_many_objects(obj.raw):
+            raise UnfitError(self.name, [Problem((), "", _TOO_MANY_OBJECTS)])
         raw = self._with_type_meta(obj.raw) if self._type_meta else obj.raw
         if isinstance(self._shape, ClassShape):  # a pydantic shape has a fast path of its own
             fast_path = self._fast_path or self._generate_fast_path()
@@ -143,9 +153,10 @@ class Reader[T]:
                 return fast_path(raw)
             except Exception:  # noqa: BLE001, S110 - the slow path decides whether the object is invalid
                 pass
-        problems: list[Problem] = []
-        instance: T = self._shape.read(raw, (), problems)
-        if problems:
+        found: list[LazyProblem] = []
+        instance: T = self._shape.read(raw, (), found)
+        if found:
+            problems = [build() for build in first_findings(found)]
             raise UnfitError(self.name, self.secret_fields.hide(problems, raw) if self.secret_fields else problems)
         return instance
 
@@ -188,6 +199,14 @@ class Reader[T]:
 def trial_reader(resource: Resource, model: type) -> Reader[Any]:
     """Return a reader for objects that the caller never sees. The usual one would pass their spellings to later writes."""
     return Reader(model, resource)
+
+
+def _has_too_many_objects(raw: bytes) -> bool:
+    """Return whether an object exceeds `MAX_NESTED_OBJECTS`. `metadata` is exempt, as `managedFields` has a `{}` per field."""
+    if raw.count(b"{") <= MAX_NESTED_OBJECTS:
+        return False
+    exempt = brackets.count_objects(fields.value_at(raw, ("metadata",)) or b"") + 1  # and the object itself
+    return brackets.count_objects(raw) - exempt > MAX_NESTED_OBJECTS
 
 
 def _top_level_keys(shape: Shape, model: type) -> tuple[list[str], list[str]]:

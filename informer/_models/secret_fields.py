@@ -143,9 +143,8 @@ def _readers(position: _Position | None) -> Sequence[_Position]:
 def _members(position: _Position, step: str | int | None) -> Iterator[tuple[_Position, bool]]:
     """Yield the position of the member at a key or index, or of all members for None, and whether it is secret."""
     if isinstance(position, ClassShape):
-        for field in position.fields:
-            if step is None or field.is_spelled(str(step)):
-                yield field.shape, field.attribute.is_secret
+        for field in position.fields if step is None else position.spelled_like(str(step)):
+            yield field.shape, field.attribute.is_secret
     if isinstance(position, Node):
         for key, node in position.fields.items():
             if step in {None, key}:

@@ -20,8 +20,8 @@ import msgspec
 from attrs import define, field
 from msgspec import Raw
 
-from informer._core.problems import Path, Problem
-from informer._models.expected import Expected
+from informer._core.problems import MAX_PROBLEMS, JsonType, Path
+from informer._models.expected import Expected, LazyProblem
 from informer._models.fast_path import RAW_NULL, FastPath
 from informer._models.leaves import LeafType
 from informer._models.tags import Outline
@@ -30,8 +30,6 @@ type FastPaths = dict["Shape", FastPath]
 """The fast paths of the classes visited so far. It ends the recursion for a class that contains itself."""
 
 NULL = b"null"
-MAX_PROBLEMS = 100
-"""How many problems are reported per list or map. Naming 300,000 items would block the event loop for seconds."""
 
 split_object = msgspec.json.Decoder(dict[str, Raw]).decode
 """Split a JSON object into its keys and their undecoded values."""
@@ -66,11 +64,15 @@ class Shape:
         """The values that the type lists in a `Literal`."""
         return ()
 
+    def may_accept(self, _json_type: JsonType) -> bool:
+        """Return False if no scalar of this type is valid, so that a union can skip the branch. An integer is a number."""
+        return True
+
     def outline(self) -> Outline:
         """Return what tells this shape from the other branches of a union."""
         return Outline()
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         """Return the value of the JSON in `raw`, or append to `problems`, in which case the result is meaningless."""
         raise NotImplementedError
 
@@ -79,18 +81,18 @@ class Shape:
         return FastPath(Raw, self._read_or_raise)
 
     def _read_or_raise(self, raw: Raw) -> Any:
-        problems: list[Problem] = []
+        problems: list[LazyProblem] = []
         value = self.read(bytes(raw), (), problems)
         if problems:
             raise ValueError  # the slow path will find the problems again, with their full paths
         return value
 
-    def _decode(self, decode: Callable[[bytes], Any], raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def _decode(self, decode: Callable[[bytes], Any], raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         """Call a msgspec decoder. If it fails, append the problem and return None."""
         try:
             return decode(raw)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            problems.append(self.expected.problem(raw, path, str(error)))
+            problems.append(self.expected.lazy_problem(raw, path, str(error)))
             return None
 
 
@@ -105,7 +107,11 @@ class Plain(Shape):
     def literals(self) -> tuple[object, ...]:
         return get_args(self.hint) if get_origin(self.hint) is Literal else ()
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def may_accept(self, json_type: JsonType) -> bool:
+        types = self.expected.types
+        return not types or json_type in types or (json_type == "number" and "integer" in types)
+
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         return self._decode(self.decode, raw, path, problems)
 
     def fast_path(self, visited: FastPaths) -> FastPath:
@@ -119,10 +125,10 @@ class Plain(Shape):
 class PlainWithTimes(Plain):
     """A fixed tuple or a `NamedTuple` with a `datetime` at any depth, for which msgspec would not require a time zone."""
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         value = super().read(raw, path, problems)
         if _has_naive_time(value):
-            problems.append(self.expected.problem(raw, path, "a timestamp in it has no time zone"))
+            problems.append(self.expected.lazy_problem(raw, path, "a timestamp in it has no time zone"))
         return value
 
     def fast_path(self, visited: FastPaths) -> FastPath:
@@ -150,10 +156,13 @@ class Leaf(Shape):
     hint: Any
     leaf: LeafType
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def may_accept(self, json_type: JsonType) -> bool:
+        return json_type in self.leaf.json_types
+
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         value, reason = self.leaf.read(raw)
         if reason:
-            problems.append(self.expected.problem(raw, path, reason))
+            problems.append(self.expected.lazy_problem(raw, path, reason))
         return value
 
 
@@ -171,7 +180,7 @@ class Nullable(Shape):
     def literals(self) -> tuple[object, ...]:
         return self.inner.literals
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         return None if raw == NULL else self.inner.read(raw, path, problems)
 
     def fast_path(self, visited: FastPaths) -> FastPath:
@@ -217,11 +226,14 @@ class Collection(Shape):
     def empty(self) -> bytes:
         return b"{}" if self._is_map else b"[]"
 
+    def may_accept(self, _json_type: JsonType) -> bool:
+        return False
+
     def _msgspec_type(self, item: Any) -> Any:
         hint: Any = dict[self.key_type, item] if self._is_map else list[item]  # type: ignore[name-defined]
         return Annotated[(hint, *self.constraints)] if self.constraints else hint
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         problems_before = len(problems)
         parts = self._decode(self._split, raw, path, problems)
         if parts is None:
@@ -230,7 +242,7 @@ class Collection(Shape):
         values = {}
         for key, step, part in self._entries(parts):
             values[key] = self.item.read(bytes(part), (*path, step), problems)
-            if len(problems) - problems_before >= MAX_PROBLEMS:
+            if len(problems) > MAX_PROBLEMS:
                 break
         if len(problems) > problems_before:
             return None
@@ -278,7 +290,7 @@ class LeafKeyedMap(Shape):
     def empty(self) -> bytes:
         return b"{}"
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         entries = self.with_string_keys.read(raw, path, problems)
         if entries is None:
             return None
@@ -287,7 +299,7 @@ class LeafKeyedMap(Shape):
             try:
                 parsed[self.leaf.from_json_value(key)] = value
             except ValueError as error:
-                problems.append(self.expected.problem(raw, path, f"the key {key!r} is invalid: {error}"))
+                problems.append(self.expected.lazy_problem(raw, path, f"the key {key!r} is invalid: {error}"))
                 return None
         return self.with_string_keys.container(parsed)
 
@@ -302,6 +314,6 @@ class Deferred(Shape):
     def nullable(self) -> bool:
         return self.target is not None and self.target.nullable
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         assert self.target is not None
         return self.target.read(raw, path, problems)

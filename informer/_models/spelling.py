@@ -17,9 +17,9 @@ import logging
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from itertools import takewhile
+from itertools import islice, takewhile
 
-from attrs import evolve
+from attrs import Factory, define, evolve
 
 from informer._core.problems import Path, Problem
 from informer._models.expected import MISSING, Expected
@@ -28,6 +28,9 @@ _log = logging.getLogger("informer.models")
 
 _HYPHEN_BETWEEN_WORDS = re.compile(r"(?<=\w)-(?=\w)")  # not the dashes of a command-line flag such as `--verbose`
 _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+")
+# An object can have 100,000 undeclared keys, or one of 1 MB, and each key would be compared with each attribute.
+_MAX_COMPARED_KEYS = 256
+_MAX_COMPARED_CHARACTERS = 100
 _MIN_LETTERS_FOR_SWAP = 4
 _MIN_LETTERS_FOR_EDIT = 5
 _MEANINGFUL_SUFFIXES = ("s", "d", "r")  # `version` and `versions`, `enable` and `enabled`, `serve` and `server`
@@ -52,6 +55,21 @@ def nearest_first(key: str, spellings: Iterable[str]) -> list[str]:
         return "-" in spelling, differing_characters, spelling
 
     return sorted(spellings, key=precedence)
+
+
+@define(eq=False)
+class ComparedKeys:
+    """The undeclared keys that have been compared with the attributes of one class, in the search for typos."""
+
+    _keys: set[str] = Factory(set)
+
+    def admit(self, key: str) -> bool:
+        """Record a key and return True if it is new and within the limits, so that it should be compared."""
+        if len(self._keys) >= _MAX_COMPARED_KEYS or len(key) > _MAX_COMPARED_CHARACTERS:
+            return False
+        is_new = key not in self._keys
+        self._keys.add(key)
+        return is_new
 
 
 def is_typo(declared: str, found: str) -> bool:
@@ -110,11 +128,12 @@ def missing_field(expected: Expected, path: Path, undeclared: Iterable[str], *, 
     Args:
         expected: The valid values of the field.
         path: The path of the field. Its last step is the declared key.
-        undeclared: The keys beside it that the model does not declare.
+        undeclared: The keys beside it that the model does not declare, in the object's order. Only the first are compared.
         was_seen: An earlier object is known to have had the field, so the model spells it correctly.
     """
     declared = str(path[-1])
-    similar = min((key for key in undeclared if _is_similar(declared, key)), default=None)
+    compared = [key for key in islice(undeclared, _MAX_COMPARED_KEYS) if len(key) <= _MAX_COMPARED_CHARACTERS]
+    similar = min((key for key in compared if _is_similar(declared, key)), default=None)
     if similar is None:
         return expected.problem(b"", path, MISSING)
     problem = expected.problem(b"", path, f"{MISSING}; the object has the similar key {similar!r}")

@@ -5,21 +5,24 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import cached_property, partial
 from typing import Any
 
 import msgspec
 from attrs import define, field
 from msgspec import Raw
 
-from informer._core.problems import Path, Problem
+from informer._core.problems import JsonType, Path, Problem
 from informer._models.class_shape import ClassShape
+from informer._models.expected import LazyProblem
 from informer._models.shapes import Collection, Deferred, Nullable, Shape, split_array, split_object
 from informer._models.spelling import missing_field
 from informer._models.tags import Selector
 
-type _Outcome = tuple[Any, list[Problem]]
+type _Outcome = tuple[Any, list[LazyProblem]]
 
 _CONTAINER_TYPES = {b"{": "object", b"[": "array"}
+_FIRST_BYTES: Mapping[JsonType, bytes] = {"string": b'"', "number": b"-0123456789", "boolean": b"tf"}
 _outcomes: ContextVar[dict[tuple[Shape, Path, bytes], _Outcome]] = ContextVar("outcomes of unions")
 """What nested unions have already read. It exists only while the outermost union is being read."""
 
@@ -38,13 +41,13 @@ class TaggedUnion(Shape):
     tag: Shape
     classes: Mapping[object, ClassShape]
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         fields = self._decode(split_object, raw, path, problems)
         if fields is None:
             return None
         key = self.key if self.key in fields else self._other_spelling(fields)
         if key is None:
-            problems.append(missing_field(self.tag.expected, (*path, self.key), fields, was_seen=False))
+            problems.append(partial(missing_field, self.tag.expected, (*path, self.key), fields, was_seen=False))
             return None
         tag = self.tag.read(bytes(fields[key]), (*path, key), problems)
         if tag not in self.classes:
@@ -91,7 +94,7 @@ class UntaggedUnion(Shape):
     branches: Sequence[Shape]
     # They are made on first use, because a class that contains this union has only some of its fields until then.
     _selector: Selector | None = field(default=None, init=False)
-    _item_selectors: dict[str | None, _ItemSelector] = field(factory=dict, init=False)
+    _item_selectors: dict[str, _ItemSelector] = field(factory=dict, init=False)
 
     @property
     def literals(self) -> tuple[object, ...]:
@@ -101,13 +104,29 @@ class UntaggedUnion(Shape):
     def empty(self) -> bytes:
         return next((branch.empty for branch in self.branches if branch.empty), b"")
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
-        # An object or array is tried only with the branches of its JSON type, so that a problem names the field in it.
-        container_type = _CONTAINER_TYPES.get(raw[:1])
-        candidates = [branch for branch in self.branches if container_type in branch.expected.types]
+    @cached_property
+    def _container_branches(self) -> Mapping[int, Sequence[Shape]]:
+        """The branches for an object and for an array, by first byte. Only they are tried, so a problem names a field."""
+        return {
+            ord(bracket): [branch for branch in self.branches if json_type in branch.expected.types]
+            for bracket, json_type in _CONTAINER_TYPES.items()
+        }
+
+    @cached_property
+    def _scalar_branches(self) -> Mapping[int, Sequence[Shape]]:
+        """The branches that may accept a scalar, by its first byte."""
+        return {
+            byte: [branch for branch in self.branches if branch.may_accept(json_type)]
+            for json_type, first_bytes in _FIRST_BYTES.items()
+            for byte in first_bytes
+        }
+
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
+        candidates = self._container_branches.get(raw[0])
         if not candidates:
             return self._read_with_any_branch(raw, path, problems)
         if len(candidates) > 1:
+            container_type = _CONTAINER_TYPES[raw[:1]]
             if container_type not in self._item_selectors:
                 self._item_selectors[container_type] = _ItemSelector(candidates)
             if container_type == "object":
@@ -120,7 +139,7 @@ class UntaggedUnion(Shape):
         problems += found
         return value
 
-    def _eligible(self, object_branches: list[Shape], raw: bytes) -> list[Shape]:
+    def _eligible(self, object_branches: Sequence[Shape], raw: bytes) -> Sequence[Shape]:
         """Return the branches that the tags in an object do not rule out."""
         if self._selector is None:
             self._selector = Selector([branch.outline() for branch in object_branches])
@@ -129,12 +148,25 @@ class UntaggedUnion(Shape):
         found = self._decode(split_object, raw, (), []) or {}  # if it is malformed, each branch reports that
         return [object_branches[n] for n in self._selector.eligible(found)]
 
-    def _read_with_any_branch(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
-        """Try every branch. If none accepts the value, report one problem that lists what all of them expect."""
-        value, found = _first_valid(self.branches, raw, path)
-        if found:
-            problems.append(self.expected.problem(raw, path, found[0].reason))
-        return value
+    def _read_with_any_branch(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
+        """Try the branches. If none accepts the value, report one problem that lists what all of them expect."""
+        failures: dict[Shape, list[LazyProblem]] = {}
+        for branch in self._scalar_branches.get(raw[0], self.branches):
+            found = failures[branch] = []
+            value = branch.read(raw, path, found)
+            if not found:
+                return value
+        problems.append(partial(self._problem_of_all_branches, failures, raw, path))
+        return None
+
+    def _problem_of_all_branches(self, failures: dict[Shape, list[LazyProblem]], raw: bytes, path: Path) -> Problem:
+        """Return the problem for a value that no branch accepts. A branch for its JSON type has the likeliest reason."""
+        candidates = [branch for branch in self.branches if _takes_scalar(branch, raw)] or self.branches
+        for branch in candidates:
+            if branch not in failures:  # it was skipped
+                branch.read(raw, path, failures.setdefault(branch, []))
+        likeliest = min((failures[branch] for branch in candidates), key=len)
+        return self.expected.problem(raw, path, likeliest[0]().reason)
 
     def _read_memoized(self, branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
         """Try the branches, unless this union has already read this value.
@@ -165,19 +197,15 @@ def alternatives(shape: Shape) -> Sequence[Shape]:
 
 
 def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
-    """Return the value of the first branch that accepts the JSON, or else the problems of the likeliest branch.
-
-    That is a branch for the value's JSON type, such as the `str` of `int | str`, and then the one with the fewest problems.
-    """
+    """Return the value of the first branch that accepts the JSON, or else the problems of the branch with the fewest."""
     failures = []
     for branch in branches:
-        problems: list[Problem] = []
+        problems: list[LazyProblem] = []
         value = branch.read(raw, path, problems)
         if not problems:
             return value, []
         failures.append(problems)
-    of_its_type = [found for branch, found in zip(branches, failures, strict=True) if _takes_scalar(branch, raw)]
-    return None, min(of_its_type or failures, key=len)
+    return None, min(failures, key=len)
 
 
 def _takes_scalar(branch: Shape, raw: bytes) -> bool:

@@ -163,14 +163,6 @@ def test_class_validator_reports_only_the_offending_field():
     assert named(Spec, {"name": "a", "size": -1}) == [("size", "-1")]
 
 
-def test_at_most_100_invalid_items_are_reported_per_list():
-    """When an object has two lists with many invalid items, decoding should report up to 100 errors for each list, not
-    100 in total.
-    """
-    model = make("attrs", first=(list[int], REQUIRED), second=(list[int], REQUIRED))
-    assert len(problems(model, {"first": ["a"] * 60, "second": ["a"] * 150})) == 160
-
-
 # ---------------------------------------------------------------------- scalars and collections
 
 

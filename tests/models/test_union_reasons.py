@@ -74,7 +74,7 @@ def test_reason_does_not_ask_for_null(meant, value):
     assert problem_of("pydantic", [meant, null], value).reason == problem_of("pydantic", [meant], value).reason
 
 
-def test_each_branch_reads_the_value_once(monkeypatch):
+def test_no_branch_reads_the_value_twice(monkeypatch):
     """When no branch accepts a value, it should choose the reason without reading the value again."""
     branches = constrained("attrs").values()
     reads = []
@@ -83,4 +83,4 @@ def test_each_branch_reads_the_value_once(monkeypatch):
         Plain, "read", lambda self, raw, path, found: reads.append(path) or read(self, raw, path, found)
     )
     problem_of("attrs", branches, "150%")
-    assert reads.count(("limit",)) == len(branches)
+    assert reads.count(("limit",)) == 1  # only one branch takes a string

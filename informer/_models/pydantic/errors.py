@@ -8,12 +8,13 @@ the locations together.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from informer._codec import fields
-from informer._core.problems import Path, Problem
+from informer._core.problems import Path
 from informer._models.decode_errors import pydantic_message
-from informer._models.expected import MISSING, UNSPECIFIED
+from informer._models.expected import MISSING, UNSPECIFIED, LazyProblem
 from informer._models.pydantic.nodes import Node
 from informer._models.spelling import missing_field
 
@@ -32,8 +33,8 @@ class PendingError(NamedTuple):
     details: ErrorDetails
 
 
-def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -> Iterator[Problem]:
-    """Yield the problems for the errors at or below one position, whose JSON is `raw`."""
+def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -> Iterator[tuple[Path, LazyProblem]]:
+    """Yield the path and the problem for the errors at or below one position, whose JSON is `raw`."""
     if node.is_union:
         errors = _errors_of_likeliest_branch(errors, raw)
     own_errors = [error.details for error in errors if not error.remaining]
@@ -44,11 +45,14 @@ def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -
         child = node.fields.get(str(step)) or node.item or Node(UNSPECIFIED)
         if _is_missing_field(below[0]) and raw.startswith(b"{"):
             if step in children:  # it is null
-                yield child.expected.problem(children[step], (*path, step), MISSING)
+                yield (*path, step), child.expected.lazy_problem(children[step], (*path, step), MISSING)
             else:
-                undeclared = children.keys() - node.fields.keys()
+                undeclared = (key for key in children if key not in node.fields)
                 was_seen = node.spelling.was_seen(str(step))
-                yield missing_field(child.expected, (*path, step), undeclared, was_seen=was_seen)
+                yield (
+                    (*path, step),
+                    partial(missing_field, child.expected, (*path, step), undeclared, was_seen=was_seen),
+                )
         elif step in children:
             yield from locate(child, below, children[step], (*path, step))
         else:  # a validator created this field, so the nearest real position is blamed
@@ -56,7 +60,7 @@ def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -
 
     if own_errors:
         quoted = raw if path else b""  # the root object is too large to be quoted
-        yield node.expected.problem(quoted, path, _reason(own_errors[0], raw, path))
+        yield path, node.expected.lazy_problem(quoted, path, _reason(own_errors[0], raw, path))
 
 
 def _errors_of_likeliest_branch(errors: Sequence[PendingError], raw: bytes) -> Sequence[PendingError]:

@@ -24,10 +24,10 @@ from attrs import define, evolve
 from msgspec import Raw
 
 from informer._codec import fields as json_fields
-from informer._core.problems import Path, Problem
+from informer._core.problems import MAX_PROBLEMS, Path, first_findings
 from informer._models import decode_errors
 from informer._models.classes import camel
-from informer._models.expected import object_problem
+from informer._models.expected import LazyProblem, object_problem
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.declarations import refuse_unenforced
 from informer._models.pydantic.errors import ErrorDetails, PendingError, locate
@@ -35,10 +35,11 @@ from informer._models.pydantic.input import MAX_SUSPECTS, MissedKey, Normalizer
 from informer._models.pydantic.nodes import Node, NodeTree
 from informer._models.pydantic.precheck import Precheck
 from informer._models.pydantic.schemas import PydanticField
-from informer._models.shapes import MAX_PROBLEMS, Shape
+from informer._models.shapes import Shape
 from informer._models.spelling import fold, warn_of_timedelta
 from informer._models.tags import Outline, Tag
 
+_MAX_ERRORS = 30 * MAX_PROBLEMS  # one problem can stand for the errors of all the branches of a union
 _UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
 
 
@@ -97,7 +98,7 @@ class PydanticShape(Shape):
                 tags.append(Tag(key, node.literals, partial(_find, field), is_exhaustive=not node.is_union))
         return Outline(frozenset(keys), frozenset(required_keys), tags)
 
-    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+    def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         try:
             if self._precheck.passes(raw):
                 with suppress(ValueError):  # the slow path may still accept the object, or will explain why not
@@ -106,16 +107,15 @@ class PydanticShape(Shape):
         except MemoryError, RecursionError:
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a bug in a validator, since pydantic passes other exceptions on
-            problems.append(object_problem(raw, path, decode_errors.describe_bug(error)))
+            problems.append(partial(object_problem, raw, path, decode_errors.describe_bug(error)))
             return None
-        pending = [PendingError(error["loc"], error) for error in errors[:MAX_PROBLEMS]]
-        located = dict.fromkeys(locate(self.root, pending, raw, path))
-        reported = {problem.path for problem in located}
-        problems += [*located, *(problem for problem in overlooked if problem.path not in reported)]
+        pending = [PendingError(error["loc"], error) for error in errors[:_MAX_ERRORS]]
+        located = dict(first_findings(locate(self.root, pending, raw, path)))
+        problems += [*located.values(), *(problem for at, problem in overlooked if at not in located)]
         return value
 
-    def _read_slowly(self, raw: bytes, path: Path) -> tuple[Any, list[ErrorDetails], list[Problem]]:
-        """Return the instance, pydantic's errors, and the problems that pydantic does not notice."""
+    def _read_slowly(self, raw: bytes, path: Path) -> tuple[Any, list[ErrorDetails], list[tuple[Path, LazyProblem]]]:
+        """Return the instance, pydantic's errors, and the problems that pydantic does not notice, with their paths."""
         normalizer = Normalizer(self._precheck)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
         value, errors = self._validate(normalized)
@@ -130,10 +130,14 @@ class PydanticShape(Shape):
         if normalizer.suspects:
             errors = self._with_coercion_errors(errors, normalized, normalizer.suspects)
 
-        overlooked = [evolve(problem, path=(*path, *problem.path)) for problem in normalizer.invalid_times]
+        overlooked: list[tuple[Path, LazyProblem]] = []
+        for problem in normalizer.invalid_times:
+            whole_path = (*path, *problem.path)
+            overlooked.append((whole_path, partial(evolve, problem, path=whole_path)))
         if not errors:  # otherwise a required field would be reported twice, and `_is_read` has nothing to compare
             missed = normalizer.missed_keys[:MAX_PROBLEMS]
-            overlooked += [one.problem(path) for one in missed if not self._is_read(one, normalized, value)]
+            unread = [one for one in missed if not self._is_read(one, normalized, value)]
+            overlooked += [((*path, *one.path), partial(one.problem, path)) for one in unread]
         return value, errors, overlooked
 
     def _is_read(self, missed: MissedKey, normalized: bytes, instance: object) -> bool:
@@ -165,7 +169,7 @@ class PydanticShape(Shape):
         try:
             return self._validate_json(raw, strict=strict), []
         except ValueError as error:
-            return None, error.errors()  # type: ignore[attr-defined]  # pydantic wraps each ValueError in its own
+            return None, decode_errors.pydantic_errors(error)  # pydantic wraps each ValueError in its own
 
 
 def _find(field: PydanticField, found: Mapping[str, Raw]) -> bytes | None:

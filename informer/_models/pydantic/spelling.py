@@ -9,7 +9,7 @@ from attrs import Factory, define
 from msgspec import Raw
 
 from informer._models.fast_path import RAW_NULL
-from informer._models.spelling import fold, is_typo, warn_of_typo
+from informer._models.spelling import ComparedKeys, fold, is_typo, warn_of_typo
 
 
 class AttributeName(NamedTuple):
@@ -34,6 +34,7 @@ class SpellingCheck:
     _keys_by_folded_name: dict[str, str] = Factory(dict)
     _seen_keys: set[str] = Factory(set)
     _warned_of_typo: set[AttributeName] = Factory(set)
+    _compared: ComparedKeys = Factory(ComparedKeys)
 
     def declare(self, key: str, class_name: str, attribute: str) -> None:
         """Add a key that the class reads."""
@@ -59,7 +60,7 @@ class SpellingCheck:
 
     def check_for_typo(self, undeclared: str) -> None:
         """Warn once per attribute if an undeclared key looks like a typo for a declared one."""
-        if self.may_be_renamed:
+        if self.may_be_renamed or not self._compared.admit(undeclared):
             return
         for key, attribute in self.attributes.items():
             if attribute in self._warned_of_typo or not is_typo(key, undeclared):
