@@ -39,6 +39,7 @@ _LOGIN_PREFIX = r"""(?://[^/\s]{0,100}:|(?:pass|pwd|token|secret)\w{0,10}["']? ?
 _SNIPPET = re.compile(r"\\n *(?P<start>\.\.\. )?(?P<text>(?:(?!\\n).)+?)(?(start)(?: \.\.\.)?| \.\.\.) *(?=\\n|$)")
 _ESCAPE = re.compile(r"\\u[0-9a-f]{4}|(?:\\x|%)[0-9a-fA-F]{2}|\\[nrt]")
 _TRUNCATED = re.compile(r".*?(?=\.\.\.|\*\*\*)")
+_WORD_BOUNDARY = re.compile(r"(?<![a-z0-9])|(?<=\\[nrt])|(?![a-z0-9])")
 _ADJACENT_MASKS = re.compile(r"\*\*\*(?:(?: |\\[nrt])*\*\*\*)+")
 
 
@@ -111,6 +112,18 @@ def spellings_of(text: str) -> set[str]:
         forms |= {string, repr(string)[1:-1], json.dumps(string)[1:-1], repr(data)[2:-1]}
     # `excerpt` escapes as JSON does, except for quotes and backslashes.
     return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\") for form in forms}
+
+
+def without_word(text: str, word: str) -> str:
+    """Mask a short string, in upper or lower case, wherever it is not a part of a longer word. `text` must be ASCII."""
+    # Compiling a pattern for each word would cost ten times as much as the rest of a `Problem`.
+    folded, word = text.lower(), word.lower()
+    start = len(text)
+    while word and (start := folded.rfind(word, 0, start)) >= 0:
+        end = start + len(word)
+        if _WORD_BOUNDARY.match(folded, start) and _WORD_BOUNDARY.match(folded, end):
+            text = text[:start] + MASK + text[end:]
+    return text
 
 
 def _is_distinctive(text: str) -> bool:

@@ -11,10 +11,10 @@ from typing import Final, Literal, LiteralString, get_args
 from attrs import evolve, field, frozen
 
 from informer._core.arguments import require_iterable, require_string
-from informer._core.constant_reasons import constant, declare_safe, is_declared_safe
+from informer._core.constant_reasons import constant, declare_safe, is_constant, is_declared_safe
 from informer._core.credential_patterns import mask_credentials, mask_url_tokens
-from informer._core.masking import HiddenStrings
-from informer._core.quoting import MASK, may_quote_key, quote_json
+from informer._core.masking import HiddenStrings, without_word
+from informer._core.quoting import MASK, may_be_password, may_quote_key, placeholder, quote_json, stripped, unquoted
 
 type Path = tuple[str | int, ...]
 type JsonType = Literal["string", "integer", "number", "boolean", "array", "object"]
@@ -33,6 +33,15 @@ A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"
 A_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z"
 A_MICRO_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
 FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
+# How a reason rejects the value of an enum, if the problem says nothing else about the field.
+_NAMES_A_CHOICE = re.compile(
+    r"""
+        Invalid\ enum\ value\  | Input\ should\ be\ '  # msgspec and pydantic
+      | '\ must\ be\ in\  | '\ is\ not\ a\ valid\ [A-Z][a-z]  # attrs and `enum`
+      | (?<!not\ )(?<!n't\ ) \b (?:be|use|not|expected) \ one\ of\b  # a check's own words
+    """,
+    re.VERBOSE,
+)
 
 MAX_PROBLEMS = 100
 """How many problems are kept for one object. Building one for each of 300,000 items would block the event loop."""
@@ -133,7 +142,9 @@ class Problem:
 
     The constructor makes the strings safe to log. It truncates them, escapes unprintable characters, and drops the
     contents of an object or a list. It hides a string unless that is an amount, a time or a short name, and its field
-    is not called `password`, `secret`, `token` or the like. In the reason, `***` replaces what is repeated of it.
+    is not called `password`, `secret`, `token` or the like. A name could be a password, so it is shown only if
+    the problem rules out free text: by `expected_is_plain`, by `expected_types` that are only numbers and booleans, or
+    by words such as `must be one of`. In the reason, `***` replaces what is repeated of a hidden string.
 
     Attributes:
         path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
@@ -152,7 +163,7 @@ class Problem:
             because replacing it would also discard its valid contents.
         expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters,
             as the values of a typical enum are. If so, and `expected_types` is `("string",)`, the log shows a short
-            `kubectl patch` command instead of `kubectl edit`.
+            `kubectl patch` command instead of `kubectl edit`. It also declares that a name in this field is no password.
 
     Raises:
         TypeError: `path` is a single string, or contains something other than strings and integers.
@@ -171,9 +182,15 @@ class Problem:
     def __attrs_post_init__(self) -> None:
         require_string("the value of a Problem", self.value)
         shown, hidden = quote_json(self.value, self.path)
-        object.__setattr__(self, "value", excerpt(shown, _REASON_LIMIT))
         if hidden:
             object.__setattr__(self, "reason", HiddenStrings([hidden]).mask(self.reason))
+        elif not _rules_out_free_text(self) and may_be_password(shown):
+            name = unquoted(shown)
+            shown = placeholder(name)
+            object.__setattr__(self, "reason", _without_name(self.reason, name))
+            if not self.expected_is_constant:
+                object.__setattr__(self, "expected", _without_name(self.expected, name))
+        object.__setattr__(self, "value", excerpt(shown, _REASON_LIMIT))
         whole = {"{": "object", "[": "array"}.get(self.value[:1])
         if whole in self.expected_types and len(self.value) > 2 and not self.no_command:
             object.__setattr__(self, "no_command", REFUSED_AS_A_WHOLE)
@@ -189,6 +206,21 @@ class Problem:
         shown = self.path_text + (f" is {self.value}" if self.value else "")
         text = f"{excerpt(shown, _REASON_LIMIT)}: {self.reason}" if shown else self.reason
         return f"{text} (expected: {self.expected})" if self.expected else text
+
+
+def _rules_out_free_text(problem: Problem) -> bool:
+    """Return whether a problem says that its field holds a duration, a quantity, a time, an enum, a number or a boolean."""
+    if problem.expected_is_plain or problem.expected.startswith("one of "):
+        return True
+    if problem.expected_types and {*problem.expected_types} <= {"integer", "number", "boolean"}:
+        return True
+    return any(words in problem.expected for words in FORMATS) or _NAMES_A_CHOICE.search(problem.reason) is not None
+
+
+def _without_name(text: str, name: str) -> str:
+    if is_constant(text) and not is_declared_safe(text):
+        return text  # a gap in a text of the library would reveal the name
+    return without_word(text, excerpt(stripped(name), _REASON_LIMIT))
 
 
 def as_secret(problem: Problem) -> Problem:

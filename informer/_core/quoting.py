@@ -2,7 +2,8 @@
 
 Any resource can hold a password, in any form, so the rule lists what is harmless instead of what is secret. A string is
 quoted only if it is an amount, a time or a short name, and its field is not called `password`, `secret`, `token` or the
-like. Any other string is *hidden*, and is shown only by its length.
+like. Any other string is *hidden*, and is shown only by its length. A name can also be a password that a person has
+chosen (`may_be_password`), so it is hidden too if it is the invalid value of a field that may hold free text.
 
 `masking` applies the rule to the reasons of problems, and `_client/http/server_messages` to the API server's errors.
 """
@@ -29,6 +30,20 @@ _PLAIN = re.compile(
       | [^:]{{1,3}}                                         # too short to be a secret
     """,
     re.VERBOSE,
+)
+_UNIT = r"""(?: sec(?:ond)?s? | min(?:ute)?s? | h(?:ou)?rs? | days? | weeks? | months? | years? | cores? | cpus?
+              | [nuµm]s | [kmgtpe]?i?b(?:ytes?)? | [kmgtpe]i? | [ap]m | [dhnsuwy] ) (?![a-su-z])"""  # `T` begins a time
+_NO_PASSWORD = re.compile(
+    rf"""
+        (?! \d{{6,}}\Z | .*\d{{4}}[-\ ]\d{{4}} )                # no PIN or card number, but an amount, a time or an address:
+        P? (?: \d++ (?:\s?{_UNIT})? | {_DAY_OR_MONTH} | \ and\b  #   `1 hour and 30 minutes`, `Jan 2, 2030`, `P1D`,
+             | \ [A-Z]{{3}}\Z | [-+~<>.,:/*?%\sTZ] )*+           #   `12:00 UTC`, `*/5 * * * *`, `10.0.0.0/33`
+      | (?: [\d*/,?-]++\ ){{3}} [\w*/,?\ -]++                    # a cron line with names: `0 9 * * MON-FRI`
+      | @ (?: hourly | daily | weekly | monthly | yearly ) | true | false | null | none
+      | (?:\$[{{(] | {{{{ | <) .* | (?-i:\$[A-Z_]+)              # an unfilled template
+      | .{{0,3}}
+    """,
+    re.VERBOSE | re.IGNORECASE,
 )
 _LONG_WORD = re.compile(r"[^\W_]{8,}")
 _READABLE_WORD = re.compile(
@@ -62,7 +77,19 @@ def may_quote(text: str, path: Sequence[str | int] = ()) -> bool:
         return False
     if _NUMBER.fullmatch(text):
         return True
-    return _PLAIN.fullmatch(text.strip(_PADDING)) is not None and not random_words(text)
+    return _PLAIN.fullmatch(stripped(text)) is not None and not random_words(text)
+
+
+def may_be_password(json_text: str) -> bool:
+    """Return whether a result of `quote_json` shows a string that a person could have chosen as a password."""
+    if json_text[:1] in _CLOSING or _NUMBER.fullmatch(json_text) or _PLACEHOLDER.fullmatch(json_text):
+        return False
+    return _NO_PASSWORD.fullmatch(stripped(unquoted(json_text))) is None
+
+
+def stripped(text: str) -> str:
+    """Return a string without the spaces and quotes around it."""
+    return text.strip(_PADDING)
 
 
 def may_quote_key(key: str) -> bool:

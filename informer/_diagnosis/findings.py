@@ -53,13 +53,16 @@ class Finding:
         if check is None and self.is_in_struct:
             check = self.wanted if self.wanted and parsed(self.wanted).judge(found.raw) else None
         reason = "missing" if not found.raw else (check and parsed(check).judge(found.raw)) or "the program refuses it"
-        problem = Problem(found.path, value, reason, expected_types=self.types)
-        if (check := check or (self.wanted if found.raw == b"null" else None)) is not None:
+        if (check := check or (self.wanted if found.raw == b"null" else None)) is None:
+            problem = Problem(found.path, value, reason, expected_types=self.types)
+        else:
             # A `required` check accepts every type, so the types from the schema or the error are more precise.
             types = self.types if check.required else check.expected_types or self.types
-            problem = evolve(
-                problem,
-                expected=check.expected,
+            problem = Problem(
+                found.path,
+                value,
+                reason,
+                check.expected,
                 expected_is_constant=True,
                 expected_types=types or check.expected_types,
                 expected_is_plain=check.expected_is_plain,

@@ -103,7 +103,7 @@ def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
     """When an invalid field's JSON has Unicode escapes for harmless ASCII characters, as Go writes for `<`, the
     validation error should show the characters themselves.
     """
-    problem = Problem(("spec", "x"), text, "bad")
+    problem = Problem(("spec", "x"), text, "bad", expected_is_plain=True)
     assert problem.value == shown
     assert json.loads(problem.value) == json.loads(text)
     assert evolve(problem, reason="worse").value == shown
