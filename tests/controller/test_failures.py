@@ -81,12 +81,12 @@ async def test_concurrent_status_patches_need_one_request_each(server):
 
 async def test_condition_message_is_truncated_and_sanitized(server):
     """When a condition's message is too long and is not valid Unicode, `Context.patch_status` should truncate it to
-    32,768 characters and replace the invalid character with "?".
+    32,768 bytes between two characters, and replace the invalid character with "?".
     """
     await once(
         server, lambda _, context: context.patch_status({}, Condition("Ready", False, "Down", "\udc80" + "é" * 40000))
     )
-    assert server.objects(WEBSITES)[0]["status"]["conditions"][0]["message"] == "?" + "é" * 32767
+    assert server.objects(WEBSITES)[0]["status"]["conditions"][0]["message"] == "?" + "é" * 16383
 
 
 async def test_patch_of_a_recreated_object_raises_409(server):

@@ -12,8 +12,8 @@ from informer._core.arguments import wrong_type
 
 CONDITIONS = ("status", "conditions")
 """The path of the conditions. They are set through `Condition` arguments, and some belong to other controllers."""
-_MESSAGE_CHARACTERS = 32768
-"""The `maxLength` of a message in the schema of `metav1.Condition`. A longer message fails the whole status update."""
+_MESSAGE_BYTES = 32768
+"""A longer message fails the whole status update. A CRD's schema counts characters, but a built-in kind counts bytes."""
 
 
 @frozen
@@ -28,7 +28,7 @@ class Condition:
         type: The name of the condition, such as `Ready`. It replaces the stored condition of the same type.
         status: True or False, or None for `Unknown`.
         reason: The cause of the status as one word in CamelCase, for programs to read.
-        message: The cause as a sentence, for people to read. It is truncated to 32,768 characters.
+        message: The cause as a sentence, for people to read. It is truncated to 32,768 bytes of UTF-8.
 
     Raises:
         TypeError: `status` is another value, such as a number. The strings "True", "False" and "Unknown" are accepted.
@@ -64,7 +64,7 @@ def merge_conditions(
             "type": condition.type,
             "status": status,
             "reason": condition.reason,
-            "message": (condition.message or "")[:_MESSAGE_CHARACTERS].encode(errors="replace").decode(),
+            "message": _truncated(condition.message or ""),
             "lastTransitionTime": transition_time,
         }
         if generation:  # some kinds have no `metadata.generation`
@@ -74,6 +74,11 @@ def merge_conditions(
         if _without_empty_fields(old) == _without_empty_fields(merged[condition.type]):
             merged[condition.type] = old
     return list(merged.values())
+
+
+def _truncated(message: str) -> str:
+    """Return the whole characters that fit into a condition, with `?` for each lone surrogate."""
+    return message.encode(errors="replace")[:_MESSAGE_BYTES].decode(errors="ignore")
 
 
 def _without_empty_fields(condition: Mapping[str, Any]) -> dict[str, Any]:
