@@ -25,6 +25,7 @@ from informer._core.functions import is_asynchronous, require_takes
 from informer._core.objects import KubeObject, make_key
 from informer._core.problems import is_known_bad
 from informer._core.quarantined import QuarantinedObject
+from informer._core.resource import built_in_kind
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._models.reader import ModelledObject, UnfitError
 from informer.controller._context import Context
@@ -36,6 +37,7 @@ from informer.controller._triggers import BACKGROUND, needs_model, require_all_o
 from informer.controller._unselected import Unselected, require_choice
 from informer.controller._urgent_queue import UrgentQueue
 from informer.controller._workqueue import Backoff, WorkItem
+from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.ownership.deferred_owners import set_deferred_owners
 from informer.controller._writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 from informer.controller._writes.send.writer import Writer
@@ -116,7 +118,8 @@ class Controller[M = KubeObject](Runner):
         """Reconcile an object whenever one of its dependents is created, changed or deleted.
 
         Dependents are matched to their owners by `metadata.ownerReferences`. Every reference counts, not only the one
-        with `controller: true`.
+        with `controller: true`. A reference matches by its UID, or by its kind and name, so a recreated object is
+        reconciled when its predecessor's dependents are garbage-collected.
 
         Args:
             children: The informers of the dependents.
@@ -457,20 +460,30 @@ class Controller[M = KubeObject](Runner):
         return []
 
     def _owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
-        """Return the keys of an object's owners among this controller's objects. Owners are matched by name and UID
-        only.
-        """
+        """Return the keys of an object's owners among this controller's objects, or of their recreated successors."""
         try:
             namespace = obj.namespace if self.informer.resource.namespaced else ""
             references = obj.metadata.owner_references
         except AttributeError:
             raise needs_model(children) from None
         keys = []
+        kind = None
         for owner in references:
             found = self._find(make_key(namespace, owner.name))
-            if found is not None and found.uid == owner.uid:
+            if found is None:
+                continue
+            if found.uid != owner.uid and kind is None:
+                kind = self._kind_of(found).lower()  # only once, because it scans the object
+            # If the kind is unknown, the name decides, because a needless reconcile is harmless.
+            if found.uid == owner.uid or kind in {"", owner.kind.lower()}:
                 keys.append(found.key)
         return keys
+
+    def _kind_of(self, obj: KubeObject | QuarantinedObject) -> str:
+        """Return the kind of one of this controller's objects, or an empty string if only discovery could tell it."""
+        resource = self.informer.resource
+        kind = obj.get("kind") if isinstance(obj, KubeObject) and not is_partial(obj) else ""
+        return kind or resource.kind or built_in_kind(resource)
 
     def _has_lost_finalizer(self, old: object, new: object) -> bool:
         """Return whether an update has removed our finalizer before the deletion, as `kubectl replace` does."""

@@ -611,13 +611,13 @@ async def test_recreating_a_dependent_does_not_bypass_the_backoff(server: FakeAp
 
 async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServer) -> None:
     """When a ConfigMap's owner reference moves from one custom resource to another, the controller should reconcile
-    both owners. A reference with another API version should count, but one with the wrong UID should not.
+    both owners. A reference with another API version should count, but one to another kind should not.
     """
     owners = {}
     for name in "ab":
         uid = server.create(WEBSITES, website(name))["metadata"]["uid"]
         owners[name] = {"apiVersion": "example.test/v1alpha1", "kind": "Website", "name": name, "uid": uid}
-    stranger = owners["a"] | {"uid": "that-of-a-former-one"}
+    stranger = owners["a"] | {"kind": "Deployment", "uid": "that-of-a-namesake"}
     metadata = {"name": "c", "namespace": "shop", "ownerReferences": [owners["a"]]}
     server.create(CONFIG_MAPS, {"metadata": metadata})
     runs = Runs()
