@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from typing import Any
@@ -15,6 +16,7 @@ import pytest_asyncio
 
 from informer import Resource
 from informer._client.http import single_request
+from informer.controller import Context
 from informer.resources import DEPLOYMENTS, STATEFUL_SETS
 from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES
@@ -110,3 +112,98 @@ async def test_body_that_never_had_replicas_needs_no_read(scene: Scene, options:
         with mock.patch.object(single_request, "request", wraps=request) as sent:
             await context.apply(DEPLOYMENTS, workload(paused=True), **options)
     assert sent.call_count == 1
+
+
+# ---------------------------------------------------------------------- shared applies
+
+SHARED_CACHES = pytest.mark.parametrize(
+    "cache", [{}, {"managed_fields": False}, {"metadata_only": True}, None], ids=str
+)
+PAUSED = NAME_ONLY | {"spec": {"paused": True}}
+
+
+def scaled_to(count: int) -> dict[str, Any]:
+    return NAME_ONLY | {"spec": {"replicas": count}}
+
+
+async def create_with_shared_replicas(scene: Scene, count: int) -> None:
+    """Create a Deployment whose `replicas` belong to the shared apply of the parent `a` alone."""
+    async with deploying(scene, None) as parents:
+        await parents.apply("a", DEPLOYMENTS, workload())
+        await parents.apply("a", DEPLOYMENTS, scaled_to(count), shared=True)
+
+
+@SHARED_CACHES
+@pytest.mark.parametrize("remedy", ["one replica", "autoscaler"])
+async def test_shared_apply_stops_no_pod(scene: Scene, cache: Any, remedy: str) -> None:
+    """When a shared apply stops setting `replicas`, it should raise, also after a start, and each remedy should work."""
+    await create_with_shared_replicas(scene, 4)
+    async with deploying(scene, cache) as parents:
+        for count in (4, 5):
+            for body in (PAUSED, NAME_ONLY):
+                with pytest.raises(ValueError, match=f"from {count} pods to one.* set replicas to 1.* skip this apply"):
+                    await parents.apply("a", DEPLOYMENTS, body, shared=True)
+            await parents.apply("a", DEPLOYMENTS, scaled_to(5), shared=True)
+        if remedy == "autoscaler":
+            await scene.scale(DEPLOYMENTS, 7)
+        else:
+            await parents.apply("a", DEPLOYMENTS, scaled_to(1), shared=True)
+        await parents.apply("a", DEPLOYMENTS, PAUSED, shared=True)
+    assert await replicas(scene) == (7 if remedy == "autoscaler" else 1)
+
+
+@SHARED_CACHES
+async def test_suspended_workload_can_be_released(scene: Scene, cache: Any) -> None:
+    """When a shared apply has scaled a workload to zero, it should be able to release the field."""
+    await create_with_shared_replicas(scene, 0)
+    async with deploying(scene, cache) as parents:
+        await parents.apply("a", DEPLOYMENTS, NAME_ONLY, shared=True)
+    assert await replicas(scene) == 1
+
+
+async def test_common_replicas_can_be_released(scene: Scene) -> None:
+    """When two parents have applied the same `replicas`, only the last release should raise."""
+    await create_with_shared_replicas(scene, 5)
+    async with deploying(scene, {}) as parents:
+        await parents.apply("b", DEPLOYMENTS, scaled_to(5), shared=True)
+        await parents.apply("a", DEPLOYMENTS, NAME_ONLY, shared=True)
+        with pytest.raises(ValueError, match="from 5 pods to one"):
+            await parents.apply("b", DEPLOYMENTS, NAME_ONLY, shared=True)
+    assert await replicas(scene) == 5
+
+
+async def test_finalizer_can_release_replicas(scene: Scene) -> None:
+    """When a finalizer releases the `replicas` that its object has applied, it should not raise."""
+    await scene.apply("b", DEPLOYMENTS, workload())
+    applied, released = asyncio.Event(), asyncio.Event()
+
+    async def scale(parent: Any, context: Context) -> None:
+        if parent.name == "a":
+            await context.apply(DEPLOYMENTS, scaled_to(5), shared=True, adopt=True)
+            applied.set()
+
+    async def release(_: Any, context: Context) -> None:
+        await context.apply(DEPLOYMENTS, NAME_ONLY, shared=True)
+        released.set()
+
+    async with managing(nullcontext(scene.api)) as manager:
+        parents = manager.factory.informer(scene.parents, namespace=scene.namespace, field_selector="metadata.name=a")
+        manager.controller(parents, scale).finalizer("example.test/replicas", release)
+        await asyncio.wait_for(applied.wait(), 60)
+        await scene.delete(scene.parents, "a")
+        await asyncio.wait_for(released.wait(), 60)
+    assert await replicas(scene) == 1
+
+
+@SHARED_CACHES
+async def test_shared_apply_without_replicas_needs_at_most_one_read(scene: Scene, cache: Any) -> None:
+    """When shared applies never set `replicas`, only the first after a start should cost one more request."""
+    await scene.create(DEPLOYMENTS, **workload(replicas=5))
+    requests = []
+    async with deploying(scene, cache) as parents:
+        for number in range(4):
+            body = {"metadata": {"name": "c", "annotations": {"example.test/round": str(number)}}}
+            with mock.patch.object(single_request, "request", wraps=request) as sent:
+                await parents.apply("a", DEPLOYMENTS, body, shared=True)
+            requests.append(sent.call_count)
+    assert requests == [1 if cache in ({}, {"metadata_only": True}) else 2, 1, 1, 1]

@@ -41,12 +41,18 @@ def would_be_removed(obj: KubeObject, manager: str, take_from: Collection[str]) 
     return bool(owning) and all(map(is_replaced, owning))
 
 
-def require_kept(resource: Resource, live: KubeObject, manager: str, take_from: Collection[str]) -> None:
+def require_kept(
+    resource: Resource, live: KubeObject, manager: str, take_from: Collection[str], *, shared: bool
+) -> None:
     """Raise ValueError if an apply without `replicas` would stop pods."""
     count = live.get("spec", {}).get("replicas") or 0
-    if count > 1 and would_be_removed(live, manager, take_from):
-        raise Refusal(resource, live.key, "would be scaled to one pod").error(
-            f"this apply omits spec.replicas, which would scale {resource} {live.key} from {count} pods to one."
-            " If you mean that, set replicas to 1. To leave the field to an autoscaler, first apply a body that has"
-            " only the name and the present value of spec.replicas, with shared=True"
-        )
+    if count <= 1 or not would_be_removed(live, manager, take_from):
+        return
+    if shared:  # another shared apply would have the same field manager, so it cannot hold the field
+        remedy = "skip this apply until the autoscaler has changed spec.replicas"
+    else:
+        remedy = "first apply a body that has only the name and the present value of spec.replicas, with shared=True"
+    raise Refusal(resource, live.key, "would be scaled to one pod").error(
+        f"this apply omits spec.replicas, which would scale {resource} {live.key} from {count} pods to one."
+        f" If you mean that, set replicas to 1. To leave the field to an autoscaler, {remedy}"
+    )

@@ -71,6 +71,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
         name_only: For an apply, whether its body had only a name, so that it says nothing about who owns the object.
         held: For a shared apply, the fields that it may take back. See `ownership/shared_fields.py`.
         holds_all: For a shared apply, whether `held` has all of its fields.
+        omits_replicas: For a shared apply, whether it went to a workload and did not set `replicas`.
         futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
             it failed to change.
         pool: For a create with `generateName`, the objects that were made from the same body.
@@ -87,6 +88,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
     name_only: bool = False
     held: frozenset[FieldPath] = frozenset()
     holds_all: bool = False
+    omits_replicas: bool = False
     futile_on: int | None = None
     pool: Pool | None = None
     markers: MarkerCheck | None = None

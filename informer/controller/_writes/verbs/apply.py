@@ -28,7 +28,7 @@ from informer.controller._writes import managed_fields
 from informer.controller._writes.migration.field_migration import FieldMigration
 from informer.controller._writes.migration.removed_versions import repair_removed_version
 from informer.controller._writes.noop import server_side_apply
-from informer.controller._writes.ownership import adoption, parts, provenance, shared_fields
+from informer.controller._writes.ownership import adoption, parts, provenance, replicas, shared_fields
 from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
 from informer.controller._writes.ownership.deferred_owners import forget_owner
 from informer.controller._writes.ownership.owner_references import Reference, references_of
@@ -314,7 +314,9 @@ class Apply(Verb):
         if not spec.shared:
             return record
         held = shared_fields.held_fields(self.reconcile, obj, spec.manager)
-        return replace(record, held=held, holds_all=held == managed_fields.applied_paths(obj, spec.manager))
+        holds_all = held == managed_fields.applied_paths(obj, spec.manager)
+        omits_replicas = replicas.is_omitted(spec.resource, spec.body)
+        return replace(record, held=held, holds_all=holds_all, omits_replicas=omits_replicas)
 
     def _if_uncached(self, obj: KubeObject) -> KubeObject | None:
         """Return only the metadata of an object, or None if an informer caches the object."""

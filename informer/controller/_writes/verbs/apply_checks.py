@@ -52,20 +52,24 @@ async def require_replicas_kept(
     reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt, last: WriteRecord | None
 ) -> None:
     """Raise if a body without `replicas` would scale a workload down."""
-    if spec.shared or not replicas.is_omitted(spec.resource, spec.body):
+    if not replicas.is_omitted(spec.resource, spec.body):
         return
+    if spec.shared and reconcile.finalizing:
+        return  # a cleanup must be able to release its fields
     base = attempt.comparable_base
     if base is None and attempt.has_precondition:
         return  # the request can only create the object
     if base and entries(base):
         may_be_removed = replicas.would_be_removed(base, spec.manager, spec.take_from)
+    elif spec.shared:
+        may_be_removed = last is None or not last.omits_replicas  # no other reconcile uses this field manager
     else:
         may_be_removed = last is None or last.digest != spec.digest  # otherwise the last apply has omitted it too
     if not may_be_removed:
         return
     live = await reconcile.read(spec.resource, spec.key, by_patch=True)  # a cache may be stale, or may lack the value
     if live:
-        replicas.require_kept(spec.resource, live, spec.manager, spec.take_from)
+        replicas.require_kept(spec.resource, live, spec.manager, spec.take_from, shared=spec.shared)
 
 
 async def require_lists_kept(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> None:
