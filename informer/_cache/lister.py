@@ -318,7 +318,7 @@ class Lister[T]:
         reads.add_listing(self._resource, items)
         for state in states:
             if state.quarantined:
-                reads.add_omitted(state.quarantined_by_uid(), namespace, label_selector)
+                reads.add_omitted(state.quarantine_snapshot(), namespace, label_selector)
 
     def by_index(self, index: str, value: str, /, *, require_complete: bool = False) -> Sequence[T]:
         """Return the cached objects that an index has under a value.

@@ -2,13 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from contextvars import ContextVar
+from functools import cached_property
 from typing import Any, Protocol
 
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item
+
+
+class QuarantineSnapshot:
+    """The objects of one cache that were quarantined at one moment. All reconciles share it and its indexes."""
+
+    def __init__(self, entries: Iterable[QuarantinedObject]) -> None:
+        self.by_uid = {entry.uid: entry for entry in entries}
+
+    @cached_property
+    def by_namespace(self) -> dict[str, dict[str, QuarantinedObject]]:
+        """The objects by namespace, and then by name."""
+        index: dict[str, dict[str, QuarantinedObject]] = {}
+        for entry in self.by_uid.values():
+            index.setdefault(entry.namespace, {})[entry.name] = entry
+        return index
 
 
 class ReadHook(Protocol):
@@ -20,11 +36,11 @@ class ReadHook(Protocol):
     def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:
         """Record the objects of a listing."""
 
-    def add_withheld(self, resource: Resource, entries: Iterable[QuarantinedObject]) -> None:
+    def add_withheld(self, resource: Resource, entries: Collection[QuarantinedObject]) -> None:
         """Record a listing of quarantined objects."""
 
-    def add_omitted(self, quarantined: Mapping[str, QuarantinedObject], namespace: str, label_selector: str) -> None:
-        """Record the objects that were quarantined during a listing, by uid."""
+    def add_omitted(self, quarantined: QuarantineSnapshot, namespace: str, label_selector: str) -> None:
+        """Record the objects that were quarantined during a listing."""
 
     def add_refusal(self, is_complete_again: Callable[[], bool]) -> None:
         """Record that a read has raised `IncompleteError`."""

@@ -15,11 +15,12 @@ from typing import Any, cast
 from attrs import define, field, frozen
 from msgspec import Struct
 
+from informer._cache.read_hook import QuarantineSnapshot
 from informer._core._aio import TimeSlice
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
 from informer._core.errors import ErrorLog
 from informer._core.objects import KubeObject, is_recreated, same_content
-from informer._core.quarantined import QuarantinedObject, same_for_handlers
+from informer._core.quarantined import same_for_handlers
 from informer._listerwatcher.protocol import Deleted, Item, Withheld, same_digest
 
 _log = logging.getLogger("informer.store")
@@ -78,20 +79,20 @@ class State[T]:
     indexes: dict[str, IndexData[T]] = field(factory=dict)
     unidentifiable: int = 0
     moves: int = 0
-    _by_uid: tuple[tuple[int, int], Mapping[str, QuarantinedObject]] | None = field(default=None, init=False)
+    _snapshot: tuple[tuple[int, int], QuarantineSnapshot] | None = field(default=None, init=False)
 
     def get(self, key: str) -> Item[T] | QuarantinedItem[T] | None:
         """Return the valid or quarantined object with this key, or None if there is none."""
         item = self.items.get(key)
         return self.quarantined.get(key) if item is None else item
 
-    def quarantined_by_uid(self) -> Mapping[str, QuarantinedObject]:
+    def quarantine_snapshot(self) -> QuarantineSnapshot:
         """Return a snapshot of the quarantined objects. Callers share one snapshot until those objects change."""
         revision = (self.moves, len(self.quarantined))  # a deletion is the only change that is not a move
-        cached = self._by_uid
+        cached = self._snapshot
         if cached is None or cached[0] != revision:
-            entries = {one.withheld.uid: one.withheld.entry for one in [*self.quarantined.values()]}
-            cached = self._by_uid = (revision, entries)
+            entries = (one.withheld.entry for one in [*self.quarantined.values()])
+            cached = self._snapshot = (revision, QuarantineSnapshot(entries))
         return cached[1]
 
     def keys_have_namespaces(self) -> bool:

@@ -31,6 +31,12 @@ async def with_lister(server, act):
     return await once(server, lambda _obj, context: act(informers[0].lister, current_reads.get(), context), setup)
 
 
+def omitted_names(reads):
+    names = [entry.name for entry in reads.omissions.with_name({"shop"}, {"good", "bad", "worse"})]
+    assert bool(reads.omissions) == bool(names)
+    return names
+
+
 @pytest.mark.parametrize(
     ("read", "has_state", "listed", "omitted"),
     [
@@ -59,7 +65,7 @@ async def test_each_read_of_a_lister_is_recorded(server, read, has_state, listed
         return (
             bool(reads.states(CONFIG_MAPS, "shop/good")),
             [name for name in ("good", "bad") if reads.listed_uid(CONFIG_MAPS, f"shop/{name}")],
-            [entry.name for entry in reads.omitted()],
+            omitted_names(reads),
         )
 
     assert await with_lister(server, act) == (has_state, listed, omitted)
@@ -82,7 +88,7 @@ async def test_record_ends_with_the_reconcile(server):
     async def later(lister, reads):
         await asyncio.sleep(1)
         lister.list()
-        return reads.states(CONFIG_MAPS, "shop/good"), reads.listed_uid(CONFIG_MAPS, "shop/good"), [*reads.omitted()]
+        return reads.states(CONFIG_MAPS, "shop/good"), reads.listed_uid(CONFIG_MAPS, "shop/good"), omitted_names(reads)
 
     async def act(lister, reads, _context):
         lister.list()
@@ -137,6 +143,6 @@ async def test_deleted_quarantined_object_is_no_longer_omitted(server):
         await asyncio.sleep(0.1)
         current_reads.set(later := module.Reads())
         lister.list()
-        return [entry.name for entry in later.omitted()]
+        return omitted_names(later)
 
     assert await with_lister(server, act) == ["worse"]

@@ -17,6 +17,8 @@ CLAIMS = Resource("", "v1", "persistentvolumeclaims", kind="PersistentVolumeClai
 HAND_OVER = "kube-informer/handed-over-to"
 KUBERNETES = "kube-controller-manager"
 HOLD = ["a.test/hold"]
+CHECKED_ONCE = "delete 409, list, delete"
+"""The requests for an unowned object that keeps changing. The one read shows that no person has handed it over."""
 
 every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 
@@ -283,25 +285,25 @@ async def test_other_conflict_is_not_retried(server, cause):
 
 
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=["child", "unowned", "shared"])
-async def test_child_or_marked_object_needs_no_read_and_no_version(server, options):
-    """When a cached object stays ours whatever a user adds, it should be deleted with one request, even if it changes."""
+async def test_child_or_marked_object_is_deleted_while_it_changes(server, options):
+    """When a cached object stays ours whatever a user adds, a child should need no read, and any other object one."""
     async with stepping(server, owning()) as step:
         await step(lambda context: context.apply(CONFIG_MAPS, config_map(), **options))
-        before_writes(server, lambda: add_data(server, "user"), name="c")
-        assert await step.sends(deleting()) == "delete"
+        before_writes(server, lambda: add_data(server, "user", server.resource_version), times=None, name="c")
+        assert await step.sends(deleting()) == (CHECKED_ONCE if options else "delete")
     assert server.objects(CONFIG_MAPS) == []
 
 
 @pytest.mark.parametrize("verb", ["create", "get_or_create"])
-async def test_created_object_needs_no_read_after_its_reconcile_has_labelled_it(server, verb):
-    """When the operator has created an object of a reconciled kind and applied a label, it should send only the DELETE."""
+async def test_created_object_stays_ours_after_its_reconcile_has_labelled_it(server, verb):
+    """When the operator has created an object of a reconciled kind and applied a label, changes should not delay its deletion."""
     label = entry("websites", "Apply", {"f:metadata": {"f:labels": {"f:a": {}}}})
     async with stepping(server) as step:
         await step(lambda context: getattr(context, verb)(WEBSITES, website("b"), owned=False))
         labelled = server.patch(WEBSITES, "b", {"metadata": {"labels": {"a": "b"}}}, namespace="shop")
         credit(server, WEBSITES, labelled, label)
-        before_writes(server, lambda: touch(server, WEBSITES, "b"), name="b")
-        assert await step.sends(deleting(WEBSITES, "b")) == "delete"
+        before_writes(server, lambda: touch(server, WEBSITES, "b"), times=None, name="b")
+        assert await step.sends(deleting(WEBSITES, "b")) == CHECKED_ONCE
     assert len(server.objects(WEBSITES)) == 1
 
 

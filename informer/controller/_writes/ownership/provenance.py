@@ -23,6 +23,7 @@ from informer.controller._writes.managed_fields import (
     entries,
     fields_of,
     manager_name,
+    managers_of,
     owner_uids,
 )
 from informer.controller._writes.ownership.owner_references import controller_of, references_of
@@ -39,7 +40,7 @@ reconcile, which has the same field manager.
 Its value proves nothing. What counts is that `managedFields` lists it under one of the operator's field managers.
 """
 _HAND_OVER_ANNOTATION = "kube-informer/handed-over-to"
-"""The annotation with which a person makes an object the operator's own."""
+"""The annotation with which a person makes an object an operator's own, or nobody's."""
 _TAGS = {("f:metadata", "f:labels"), ("f:metadata", "f:annotations"), ("f:metadata", "f:finalizers")}
 """The fields that controllers add to the objects of users."""
 _NAMESPACE_NAME = ("f:metadata", "f:labels", "f:kubernetes.io/metadata.name")
@@ -259,9 +260,16 @@ def hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeO
     return shlex.join([*words, "--overwrite", f"{_HAND_OVER_ANNOTATION}={_hand_over_value(reconcile, obj)}"])
 
 
-def is_handed_over_to_nobody(obj: KubeObject) -> bool:
-    """Return whether a person has decided that an object stays, although a cleanup names it."""
-    return obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == "nobody"
+def is_handed_away(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    """Return whether a person has handed an object over to nobody or to another operator."""
+    value = obj.metadata.annotations.get(_HAND_OVER_ANNOTATION, "")
+    names_another_operator = value.endswith(f"/{obj.uid}") and value != _hand_over_value(reconcile, obj)
+    if value != "nobody" and not names_another_operator:
+        return False
+    # An operator that copies a parent's annotations to its objects has made no such decision.
+    managers = set(managers_of(obj, ("metadata", "annotations", _HAND_OVER_ANNOTATION)))
+    ours = {reconcile.writer.name, creator_name(reconcile), *contributors(reconcile, obj)}
+    return not managers or not managers <= ours
 
 
 def _hand_over_value(reconcile: ReconcileWriter, obj: KubeObject) -> str:

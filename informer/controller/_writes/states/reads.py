@@ -10,14 +10,15 @@ size. It is indexed by key when a write asks about its resource, and an entry be
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
+from informer._cache.read_hook import QuarantineSnapshot
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
-from informer._core.selectors import compile_label_selector
 from informer._listerwatcher.protocol import Item
+from informer.controller._writes.states.omissions import Omissions
 
 _MAX_STATES = 16
 """Of an object that a reconcile polls, the first state and the most recent ones are kept."""
@@ -45,20 +46,20 @@ class Reads:
     Attributes:
         is_complete_again: If a read has raised `IncompleteError`, this returns whether the last such read would now
             succeed. It outlasts `close`.
+        omissions: The quarantined objects that the listings have omitted.
     """
 
     def __init__(self) -> None:
         self.is_complete_again: Callable[[], bool] | None = None
         self._is_open = True
         self._resources: defaultdict[tuple[str, str], _ResourceReads] = defaultdict(_ResourceReads)
-        # The quarantined objects by uid, under the identity of that mapping and the listing's namespace and selector.
-        self._omissions: dict[tuple[int, str, str], Mapping[str, QuarantinedObject]] = {}
+        self.omissions = Omissions()
 
     def close(self) -> None:
         """Drop the record and stop recording, because a task that has inherited it may outlive the reconcile."""
         self._is_open = False
         self._resources.clear()
-        self._omissions.clear()
+        self.omissions = Omissions()
 
     def _of(self, resource: Resource) -> _ResourceReads:
         return self._resources[resource.group, resource.plural]
@@ -75,15 +76,16 @@ class Reads:
         if self._is_open and listing:
             self._of(resource).add_listing(resource.version, listing)
 
-    def add_withheld(self, resource: Resource, entries: Iterable[QuarantinedObject]) -> None:
+    def add_withheld(self, resource: Resource, entries: Collection[QuarantinedObject]) -> None:
         """Record a listing of quarantined objects."""
         if self._is_open:
             self._of(resource).listed.update((entry.key, entry) for entry in entries)
+            self.omissions.reported_uids.update(entry.uid for entry in entries)
 
-    def add_omitted(self, quarantined: Mapping[str, QuarantinedObject], namespace: str, label_selector: str) -> None:
-        """Record the objects that were quarantined during a listing, by uid. The mapping must not change afterwards."""
+    def add_omitted(self, quarantined: QuarantineSnapshot, namespace: str, label_selector: str) -> None:
+        """Record the objects that were quarantined during a listing."""
         if self._is_open:
-            self._omissions[id(quarantined), namespace, label_selector] = quarantined
+            self.omissions.add(quarantined, namespace, label_selector)
 
     def add_refusal(self, is_complete_again: Callable[[], bool]) -> None:
         """Record that a read has raised `IncompleteError`."""
@@ -113,17 +115,6 @@ class Reads:
         reads.index()
         entry = reads.listed.get(key)
         return None if entry is None else entry.uid
-
-    def omitted(self, *, among: Collection[str] | None = None) -> Iterator[QuarantinedObject]:
-        """Yield the objects that a listing has omitted because they were quarantined, or only those with given uids."""
-        for (_, namespace, label_selector), quarantined in [*self._omissions.items()]:
-            matches = compile_label_selector(label_selector)
-            for uid in quarantined if among is None else among:
-                entry = quarantined.get(uid)
-                if entry is None:
-                    continue
-                if namespace in {"", entry.namespace} and matches(entry.metadata.labels):
-                    yield entry
 
 
 class _ResourceReads:

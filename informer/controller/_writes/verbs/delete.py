@@ -86,7 +86,7 @@ class Delete(Verb):
         reconcile = self.reconcile
         if self._foreign or self._uid == reconcile.uid:
             return None
-        if not any(reconcile.reads.omitted()):
+        if not reconcile.reads.omissions:
             return None
         obj = attempt.comparable_base
         if obj is None or obj.uid != self._uid or reconcile.observed.may_be_decoded(self.resource, obj):
@@ -100,6 +100,7 @@ class Delete(Verb):
             return None
         known = attempt.comparable_base
         if known and await self._needs_no_read(known):
+            attempt.has_precondition = self._heeds_hand_over(known)  # the state may lack a recent hand-over
             return None
 
         live = await self._read()  # a cache may be stale, and may have stripped the evidence that the object is ours
@@ -107,7 +108,7 @@ class Delete(Verb):
             self._note_absence()
             return self._stub("")
         self._uid = live.uid
-        if await adoption.is_foreign(self.reconcile, self.resource, live):
+        if await self._is_foreign(live):
             await self._require_leavable(live)
             self._report_leaving(live)
             return self._stub("")
@@ -119,19 +120,34 @@ class Delete(Verb):
         """Return whether a state proves that the object is ours, although that state may be stale."""
         if known.uid != self._uid or not self._stays_ours(known):
             return False
-        return not await adoption.is_foreign(self.reconcile, self.resource, known)
+        if self._heeds_hand_over(known) and self.reconcile.observed.may_be_decoded(self.resource, known):
+            return False  # the informer may have removed the annotation
+        return not await self._is_foreign(known)
+
+    async def _is_foreign(self, obj: KubeObject) -> bool:
+        """Return whether an object is someone else's, even if only because a person has handed it away."""
+        if self._heeds_hand_over(obj) and provenance.is_handed_away(self.reconcile, obj):
+            return True
+        return await adoption.is_foreign(self.reconcile, self.resource, obj)
+
+    def _heeds_hand_over(self, obj: KubeObject) -> bool:
+        """Return whether a person can keep an object that is ours. A tenant must not exempt its pod from a janitor."""
+        if self._has_callers_uid or self._is_dependent(obj):
+            return False
+        return self.reconcile.reads.listed_uid(self.resource, self.key) != obj.uid
+
+    def _is_dependent(self, obj: KubeObject) -> bool:
+        return any(owner.uid == self.reconcile.uid for owner in obj.metadata.owner_references)
 
     def _stays_ours(self, obj: KubeObject) -> bool:
         """Return whether an object that is ours would still be ours after another client has added a field."""
-        if any(owner.uid == self.reconcile.uid for owner in obj.metadata.owner_references):
-            return True
-        return provenance.stays_own(self.reconcile, self.resource, obj)
+        return self._is_dependent(obj) or provenance.stays_own(self.reconcile, self.resource, obj)
 
     async def _require_leavable(self, obj: KubeObject) -> None:
         """Raise unless the call may succeed without deleting an object that is someone else's."""
         if self._listed_uid:
             return  # the object that the caller has listed is gone, and this one has replaced it
-        if provenance.is_handed_over_to_nobody(obj):
+        if provenance.is_handed_away(self.reconcile, obj):
             return
         if _is_retained_claim(self.resource, obj):
             # Leaving it could leak a volume of the operator's own StatefulSet, and deleting it could destroy a user's.
@@ -170,7 +186,7 @@ class Delete(Verb):
         """Return whether this was the last chance to delete an object, and nobody has decided what becomes of it."""
         if not self.reconcile.finalizing or self._listed_uid:
             return False
-        return obj.metadata.deletion_timestamp is None and not provenance.is_handed_over_to_nobody(obj)
+        return obj.metadata.deletion_timestamp is None and not provenance.is_handed_away(self.reconcile, obj)
 
     def _is_chosen(self) -> bool:
         """Return whether the caller means the object with `_uid`, whoever it belongs to."""
