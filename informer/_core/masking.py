@@ -16,6 +16,7 @@ import json
 import re
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
+from string import ascii_lowercase, ascii_uppercase
 from urllib.parse import quote, quote_plus
 
 from informer._core.quoting import MASK, may_quote, random_words
@@ -39,6 +40,7 @@ _LOGIN_PREFIX = r"""(?://[^/\s]{0,100}:|(?:pass|pwd|token|secret)\w{0,10}["']? ?
 _SNIPPET = re.compile(r"\\n *(?P<start>\.\.\. )?(?P<text>(?:(?!\\n).)+?)(?(start)(?: \.\.\.)?| \.\.\.) *(?=\\n|$)")
 _ESCAPE = re.compile(r"\\u[0-9a-f]{4}|(?:\\x|%)[0-9a-fA-F]{2}|\\[nrt]")
 _TRUNCATED = re.compile(r".*?(?=\.\.\.|\*\*\*)")
+_ASCII_LOWER = str.maketrans(ascii_uppercase, ascii_lowercase)  # `str.lower` can change the length
 _WORD_BOUNDARY = re.compile(r"(?<![a-z0-9])|(?<=\\[nrt])|(?![a-z0-9])")
 _ADJACENT_MASKS = re.compile(r"\*\*\*(?:(?: |\\[nrt])*\*\*\*)+")
 
@@ -66,7 +68,7 @@ class HiddenStrings:
 
     def _mask_part(self, text: str) -> str:
         folded = text.lower()
-        begun = [whole for whole in self._wholes if whole[:MIN_PHRASE_CHARACTERS] in folded and _is_distinctive(whole)]
+        begun = [whole for whole in self._wholes if whole[:MIN_PHRASE_CHARACTERS] in folded and is_distinctive(whole)]
         for whole in sorted(begun, key=lambda whole: (-len(whole), whole)):
             text = _mask_whole(text, whole)
         characters = [*text]
@@ -115,18 +117,23 @@ def spellings_of(text: str) -> set[str]:
 
 
 def without_word(text: str, word: str) -> str:
-    """Mask a short string, in upper or lower case, wherever it is not a part of a longer word. `text` must be ASCII."""
+    """Mask a short string, in upper or lower case, wherever it is not a part of a longer word."""
     # Compiling a pattern for each word would cost ten times as much as the rest of a `Problem`.
-    folded, word = text.lower(), word.lower()
-    start = len(text)
-    while word and (start := folded.rfind(word, 0, start)) >= 0:
+    folded, word = text.translate(_ASCII_LOWER), word.translate(_ASCII_LOWER)
+    kept = []
+    position = 0
+    start = folded.find(word) if word else -1
+    while start >= 0:
         end = start + len(word)
         if _WORD_BOUNDARY.match(folded, start) and _WORD_BOUNDARY.match(folded, end):
-            text = text[:start] + MASK + text[end:]
-    return text
+            kept.append(text[position:start])
+            position = end
+        start = folded.find(word, max(position, start + 1))
+    return MASK.join([*kept, text[position:]])
 
 
-def _is_distinctive(text: str) -> bool:
+def is_distinctive(text: str) -> bool:
+    """Return whether a string is too specific to occur in a message by chance."""
     is_phrase = " " in text and text.replace(" ", "").isalpha()
     return len(text) >= (MIN_PHRASE_CHARACTERS if is_phrase else MIN_CHARACTERS)
 
