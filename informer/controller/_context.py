@@ -601,14 +601,21 @@ class Context:
             owned: Add an owner reference that makes the object being reconciled the controller, so that Kubernetes
                 deletes both together. If the body has `metadata.ownerReferences`, those are used instead.
                 False also removes an existing reference to the object being reconciled, if the operator has set it.
-            adopt: True takes over an existing object that is not the operator's own. Otherwise such an object stays
-                unchanged and the call raises ValueError, except that `shared=True` without `adopt` adds its fields to
-                any object, as long as that overwrites no field of another manager. Such an apply does overwrite a
-                field that it has set since the operator started, or has in common with other reconciles, unless anyone
-                else had set that field too. It forgets those fields if a later reconcile omits it, but makes another
-                shared apply or writes to the same object. The rule also protects another reconciled object's child.
-                True is also required to become the first owner of an object that has shared fields of other reconciles,
-                and, with `owned=False`, to replace the fields of another reconciled object's child.
+            adopt: Whether the apply may write an existing object that is not the operator's own. Without `shared`:
+
+                - None or False raises ValueError, and leaves the object unchanged.
+                - True makes the object the operator's own. You also need it to become the first owner of an object
+                  with shared fields of other reconciles, and, with `owned=False`, to replace the fields of another
+                  reconciled object's child.
+
+                With `shared=True`, the object stays someone else's:
+
+                - None adds fields, but raises rather than change another field manager's value, also in another
+                  reconciled object's child. It does revert an edit of a field that only shared applies of this
+                  operator had set. That relies on memory, which is lost in a restart, or if a later reconcile skips
+                  this apply but makes another shared apply or another write to the object.
+                - False is like None, but raises unless the object already has shared fields of this operator.
+                - True always sets the fields.
             shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute
                 fields to one object. No owner reference is added. To remove this reconcile's fields again, apply a body
                 that has only a name. Such an apply never creates the object. If you switch an existing object to
@@ -633,7 +640,7 @@ class Context:
             ValueError: The name or namespace is missing, the object is someone else's or belongs to another controller,
                 its owner is in another namespace, or `shared` and `take_fields_of` are combined. Also raised in the cases
                 above, and if a body without `spec.replicas` would scale a Deployment, StatefulSet, ReplicaSet or
-                ReplicationController down to one pod, unless the apply is shared.
+                ReplicationController down to one pod, except for a shared apply in a finalizer.
             RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
                 is about to be garbage collected.
         """
@@ -727,9 +734,18 @@ class Context:
     ) -> None:
         """Delete an object and, in the background, its dependents. It is not an error if the object does not exist.
 
-        If a listing of this reconcile has omitted a quarantined object, the call leaves any other object whose metadata
-        contains that object's uid, and logs a warning. This does not apply with `foreign=True`, or to the dependents
-        of the object being reconciled.
+        If a listing of this reconcile has omitted a quarantined object, a pruner would take that object's children for
+        orphans. The call therefore logs a warning and leaves these objects, unless they are dependents of the object
+        being reconciled or you pass `foreign=True`:
+
+        - Any object whose metadata contains the quarantined object's uid.
+        - An object from a listing that has the quarantined object's name in its own name, or as the value of a label or
+          an annotation. An object in another namespace must name the namespace too. This rule does not apply in a
+          finalizer, or if `Lister.withheld` has returned the quarantined object to this reconcile.
+
+        The call also leaves an object, without an error, if a person has set its annotation
+        `kube-informer/handed-over-to` to `nobody` or has handed it to another operator. The annotation does not keep a
+        dependent of the object being reconciled or an object from a listing, and `uid` or `foreign=True` overrides it.
 
         An object is someone else's, unless it is the object being reconciled, has an owner reference to that object, or
         is the operator's own and is not controlled by another object of the reconciled kind. If no cache shows that the
@@ -757,8 +773,7 @@ class Context:
             NotLeaderError: This process has lost the Lease, or may have lost it.
             ValueError: The name or namespace is missing, or the object is someone else's. Even with `foreign=False`,
                 it is raised for a claim without an owner that Kubernetes has created for a StatefulSet, because its
-                volume would leak. There is no error for an object that a person has annotated with
-                `kube-informer/handed-over-to=nobody` to keep it.
+                volume would leak.
             RetryError: The object belongs to another object with the name of the one being reconciled.
         """
         with hiding_variables(resource):
