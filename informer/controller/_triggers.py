@@ -98,7 +98,10 @@ class Triggers:
                     self._add_unless_own_write(change.new)
                 return
             states = _states(change, withheld=reads_withheld)
-            can_wait = _is_routine(change) or (bool(states) and goes_to_on_quarantined(states[-1]))
+            is_invalid = bool(states) and goes_to_on_quarantined(states[-1])
+            if is_invalid:
+                self._add_behind_reconcile(states[-1].key)
+            can_wait = is_invalid or _is_routine(change)
             for obj in states:
                 try:
                     for key in _no_string(keys(obj)):
@@ -123,6 +126,15 @@ class Triggers:
             handler.on_unreported_delete = lambda entry: handle(Removed(entry, True))
             handler.on_unreported_edit = handle_quarantined_edit
         self.handlers.append(handler)
+
+    def _add_behind_reconcile(self, key: str) -> None:
+        """Enqueue an object that has become invalid while its reconcile function is running.
+
+        `_changed` is not enough, because a reconcile that fails is not followed by a call for its own writes.
+        """
+        run = self.runs.get(key)
+        if run is not None and not isinstance(run.writes.object, QuarantinedObject):
+            self.add(key, priority=BACKGROUND)
 
     def _add_unless_own_write(self, obj: KubeObject | QuarantinedObject, priority: int = 0) -> None:
         """Enqueue an updated object. If it is being reconciled, let that reconcile tell whose update it was."""

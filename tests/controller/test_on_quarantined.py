@@ -14,7 +14,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from informer import Duration, InformerOptions, Problem, QuarantinedError, checks
-from informer.controller import Condition, Manager, Requeue
+from informer.controller import Condition, Manager, Requeue, TerminalError
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, config_map, lag_watches, website, writes
 from tests.models.reading import REQUIRED, each_library, make
@@ -340,6 +340,56 @@ async def test_alternating_with_the_reconcile_counts_as_a_fight(server, check, c
         await asyncio.sleep(115)
     assert 10 < len(writes(server)) < 40
     assert "keeps repeating a write" in caplog.text
+
+
+@pytest.mark.parametrize("error", [None, TerminalError("no"), RuntimeError("no")], ids=repr)
+@pytest.mark.parametrize("seconds", [0, 1], ids=["at once", "after the watch event"])
+async def test_object_that_its_reconcile_breaks_is_marked_once(server, error, seconds):
+    """When a reconcile makes its own object invalid, it should call the function once, however the reconcile ends."""
+
+    async def break_it(_site, context):
+        await context.patch_status({"age": "1"}, Condition("Ready", True, "Published"))
+        await asyncio.sleep(seconds)
+        if error:
+            raise error
+
+    server.create(WEBSITES, website())
+    async with Operator(server, break_it).running(checks=[checks.duration("status.age")]) as operator:
+        assert ready(server)["status"] == "False"
+        await asyncio.sleep(600)
+        assert operator.failing_keys == 0
+    assert operator.calls == [("reconcile", "a", 0), ("report", "a", 0)]
+
+
+@pytest.mark.parametrize("error", [TerminalError("no"), RuntimeError("no")], ids=repr)
+async def test_alternating_with_a_failing_reconcile_backs_off(server, error):
+    """When the reconcile writes an invalid field and then fails, and the function repairs it, it should back off."""
+
+    async def break_it(_site, context):
+        await context.patch_status({"age": "1"})
+        raise error
+
+    async def repair(_entry, context):
+        await context.patch_status({"age": "1s"})
+
+    server.create(WEBSITES, website())
+    async with Operator(server, break_it, repair).running(checks=[checks.duration("status.age")]):
+        await asyncio.sleep(115)
+    assert 10 < len(writes(server)) < 40
+
+
+async def test_failing_function_that_changes_the_problems_backs_off(server):
+    """When the function writes another invalid value and then fails, it should not be called before its backoff ends."""
+
+    async def make_it_worse(_entry, context):
+        await context.patch_status({"age": str(context.failures + 2)})
+        raise RuntimeError("no")
+
+    server.create(WEBSITES, website())
+    set_status(server, age="1")
+    async with Operator(server, report=make_it_worse).running(checks=[checks.duration("status.age")]) as operator:
+        await asyncio.sleep(115)
+    assert 3 < operator.count("report") < 20
 
 
 async def test_function_can_repair_the_spec(server):
