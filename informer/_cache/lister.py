@@ -25,6 +25,7 @@ from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector, optional_selector
 from informer._listerwatcher.protocol import Item
+from informer._models.label_selector import LabelSelector
 
 NO_DEFAULT: Any = object()
 
@@ -264,7 +265,7 @@ class Lister[T]:
         return None
 
     def list(
-        self, *, namespace: str | None = None, label_selector: str = "", require_complete: bool = False
+        self, *, namespace: str | None = None, label_selector: str | LabelSelector = "", require_complete: bool = False
     ) -> Sequence[T]:
         """Return the cached objects, in no particular order. Quarantined objects are not included.
 
@@ -272,7 +273,7 @@ class Lister[T]:
 
         Args:
             namespace: The namespace to list. None means all namespaces, and so does `""`, as in client-go.
-            label_selector: A label selector, as for `kubectl -l`.
+            label_selector: A string as for `kubectl -l`, or a `LabelSelector`.
             require_complete: If True, raise instead of returning a result that may lack an object. Use it before you
                 act on the absence of objects.
 
@@ -285,10 +286,10 @@ class Lister[T]:
                 assembled the informer by hand, it knows its namespace only if every wrapper of yours around the
                 `ApiListerWatcher` forwards unknown attributes with `__getattr__`.
             NotSyncedError: The cache has not synced yet.
-            TypeError: `namespace` or `label_selector` is not a string.
+            TypeError: `namespace` is not a string, or `label_selector` is neither a string nor a `LabelSelector`.
             ValueError: `label_selector` is malformed.
         """
-        label_selector = optional_selector("label_selector", label_selector)
+        label_selector = _selector_text(label_selector)
         states = self._states_to_list(namespace)
         moves = _moves(states) if require_complete else 0
         if require_complete:
@@ -375,20 +376,22 @@ class Lister[T]:
         self._record_listing(states, ())
         return [*_union([_index(index, state).buckets for state in states])]
 
-    def withheld(self, *, namespace: str | None = None, label_selector: str = "") -> Sequence[QuarantinedObject]:
+    def withheld(
+        self, *, namespace: str | None = None, label_selector: str | LabelSelector = ""
+    ) -> Sequence[QuarantinedObject]:
         """Return the entries of the quarantined objects, with their problems. "Withheld" means quarantined.
 
         Args:
             namespace: The namespace to list, or None for all namespaces.
-            label_selector: A label selector, as for `kubectl -l`.
+            label_selector: A string as for `kubectl -l`, or a `LabelSelector`.
 
         Raises:
             NotFollowedError: The informer does not watch this namespace, or the kind is cluster-scoped.
             NotSyncedError: The cache has not synced yet.
-            TypeError: `namespace` or `label_selector` is not a string.
+            TypeError: `namespace` is not a string, or `label_selector` is neither a string nor a `LabelSelector`.
             ValueError: `label_selector` is malformed.
         """
-        label_selector = optional_selector("label_selector", label_selector)
+        label_selector = _selector_text(label_selector)
         entries = completeness.withheld(self._states_to_list(namespace), namespace, label_selector)
         if (reads := current_reads.get()) is not None:
             reads.add_withheld(self._resource, entries)
@@ -464,6 +467,10 @@ def close[T](lister: Lister[T]) -> None:
 def freeze_when[T](lister: Lister[T], why_frozen: Callable[[], str]) -> None:
     """Make the reads of a blocking informer's lister raise while `why_frozen` returns a reason."""
     lister._why_frozen = why_frozen
+
+
+def _selector_text(selector: object) -> str:
+    return str(selector) if isinstance(selector, LabelSelector) else optional_selector("label_selector", selector)
 
 
 def _require_key(key: object) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -36,10 +36,17 @@ def compile_label_selector(text: str, /) -> LabelMatcher:
     Raises:
         ValueError: The selector has a syntax error.
     """
-    tests = tuple(_Labels(text).requirements())
+    tests = [*_Labels(text).requirements()]
+    return _all_of(tests) if tests else lambda _labels: True
+
+
+def _all_of(tests: Sequence[LabelMatcher]) -> LabelMatcher:
+    """Join tests with `and`, which is twice as fast as `all` over a generator. Halving keeps the calls shallow."""
     if len(tests) == 1:
         return tests[0]
-    return lambda labels: all(test(labels) for test in tests)
+    middle = len(tests) // 2
+    first, second = _all_of(tests[:middle]), _all_of(tests[middle:])
+    return lambda labels: first(labels) and second(labels)
 
 
 @lru_cache(maxsize=256)
@@ -84,6 +91,19 @@ def require_selector(name: str, value: object) -> str:
     if isinstance(value, Mapping) and value and all(isinstance(part, str) for pair in value.items() for part in pair):
         hint = f"write {','.join(f'{key}={text}' for key, text in value.items())!r}"
     raise TypeError(f"{name} must be a string in kubectl's syntax, not {describe_argument(value)}; {hint}")
+
+
+def is_label_key(key: str) -> bool:
+    """Return whether a string is a valid label key: a name, with an optional DNS subdomain and a slash before it."""
+    prefix, slash, name = key.rpartition("/")
+    if slash and (len(prefix) > 253 or not _PREFIX.fullmatch(prefix)):
+        return False
+    return name != "" and is_label_value(name)
+
+
+def is_label_value(value: str) -> bool:
+    """Return whether a string is a valid label value. The empty string is one."""
+    return value == "" or (len(value) <= 63 and _NAME.fullmatch(value) is not None)
 
 
 class _Labels:
@@ -151,12 +171,7 @@ class _Labels:
     def key(self) -> str:
         # "in" and "notin" are keywords only in the position of an operator, so they are valid label keys.
         key = self.tokens.popleft()
-        prefix, slash, name = key.rpartition("/")
-        if (
-            not _NAME.fullmatch(name)
-            or len(name) > 63
-            or (slash and (not _PREFIX.fullmatch(prefix) or len(prefix) > 253))
-        ):
+        if not is_label_key(key):
             raise self.error(f"expected a label key, found {key!r}" if key else "expected a label key at the end")
         return key
 
@@ -181,7 +196,7 @@ class _Labels:
         return frozenset(found | {current})
 
     def label_value(self, value: str) -> str:
-        if not _NAME.fullmatch(value) or len(value) > 63:
+        if not is_label_value(value):
             raise self.error(f"expected a label value, found {value!r}")
         return value
 

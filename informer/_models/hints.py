@@ -31,6 +31,7 @@ from informer._models.declarations import UnenforcedError
 from informer._models.duration import Duration
 from informer._models.expected import LIST, OBJECT, UNSPECIFIED, any_of, of_hint
 from informer._models.keys import Field, KeyMatcher
+from informer._models.label_selector import LabelSelector, SelectorShape
 from informer._models.pydantic.models import PydanticShape, is_handled_by_pydantic, is_pydantic
 from informer._models.quantity_fields import QuantityText, decode_quantity_text
 from informer._models.shapes import (
@@ -169,6 +170,8 @@ class ShapeBuilder:
             return Plain(of_hint(str), str, decode_quantity_text)
         if _is_model_class(origin):
             site.refuse_constraints(constraints, hint)
+            if issubclass(origin, LabelSelector):
+                return SelectorShape(OBJECT, origin)
             return self._class(origin, type_arguments(hint, site.bindings))
         if origin in _MAPS:
             return self._map(_MAPS[origin], arguments, site, constraints)

@@ -8,6 +8,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
@@ -78,13 +79,20 @@ async def reads(objects: int) -> dict[str, Any]:
     async with informer:
         await informer.wait_for_sync()
         lister, one, there, team = informer.lister, pods(1)[0], name(0), namespace(0)
+        by_selector = partial(lister.list, label_selector="team in (team-001,team-002),shop!=x")
+        labelled = [(obj, obj.metadata.labels) for obj in lister.list()]
+
+        def by_hand() -> list[KubeObject]:
+            teams = {"team-001", "team-002"}
+            return [obj for obj, labels in labelled if labels.get("team") in teams and labels.get("shop") != "x"]
+
+        assert by_selector() == by_hand()
         return {
             "get": per_call(lambda: lister.get(there, namespace=team)),
             "list of one namespace": per_call(lambda: lister.list(namespace=team)),
             "list of all": per_call(lister.list),
-            "list by label selector": per_call(
-                lambda: lister.list(label_selector="team in (team-001,team-002),shop!=x")
-            ),
+            "list by label selector": per_call(by_selector),
+            "list by label selector, ratio to a comprehension": per_call(by_selector) / per_call(by_hand),
             "by_index": per_call(lambda: lister.by_index("node", "7")),
             "metadata, first time": per_call(lambda: KubeObject(one.raw, one.name).metadata),
             "metadata, again": per_call(lambda: one.metadata),
