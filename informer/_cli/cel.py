@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from informer.checks._crd_schema import INT_OR_STRING
+from informer._core.structural_schema import INT_OR_STRING
 from informer.checks._value_types import RANGES
 
 _DURATION = r"r'^[-+]?(0|(([0-9]+([.][0-9]*)?|[.][0-9]+)([nu\x{b5}\x{3bc}m]?s|m|h))+)$'"

@@ -100,12 +100,11 @@ def by_schema(crd: Mapping[str, Any], resource: Resource) -> SchemaCheck:
     """Return a check that validates objects against a CRD's schema.
 
     Raises:
-        CommandError: The CRD is malformed or has no schema for the resource's version, or the `schema` extra is
-            not installed.
+        CommandError: The CRD is malformed or has no schema for the resource's version.
     """
     try:
         check = checks.schema(crd)
-    except (ImportError, ValueError) as error:
+    except ValueError as error:
         raise CommandError(one_line(error)) from None
     if resource.version not in check.versions:  # Otherwise every object would be reported as invalid.
         known = one_line(", ".join(check.versions))

@@ -22,8 +22,8 @@ from informer._cli.errors import CommandError, one_line
 from informer._codec.json_patch import PatchError, json_patch
 from informer._core.fix_commands import pointer
 from informer._core.resource import Resource
+from informer._core.structural_schema import INT_OR_STRING
 from informer.checks._by_name import CheckOption
-from informer.checks._crd_schema import INT_OR_STRING
 from informer.checks._field_checks import parsed
 
 _RULES = "x-kubernetes-validations"

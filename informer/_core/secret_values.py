@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import pairwise
 from typing import Any
 
+from informer._core.constant_reasons import is_constant
 from informer._core.masking import MIN_CHARACTERS, spellings_of
 from informer._core.problems import QUOTES_A_SECRET, SECRET_REASON, Path, Problem, as_secret, concealed, masked_path
 from informer._core.quoting import MASK
@@ -14,31 +15,39 @@ from informer._core.quoting import MASK
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
 _LENGTHS = range(MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
+# Spelling a secret takes 15 µs, and a list can have 200,000.
+_MAX_SECRETS = 10_000
 
 
-def without_secrets(problems: Iterable[Problem], secrets: Iterable[tuple[Path, Any]]) -> list[Problem]:
+def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, Any]]) -> list[Problem]:
     """Conceal each problem at or below a secret field, and each reason that quotes one.
 
-    Such a reason is replaced as a whole. A gap in a well-known message would reveal the secret that it had matched.
+    Such a reason is replaced as a whole. A gap in a well-known message would reveal the secret that it had matched. If
+    there are too many secrets to search for, every reason that is not a constant is replaced.
 
     Args:
         problems: The problems of one object.
         secrets: The path and the JSON value of each secret field of that object.
     """
+    steps = {step for problem in problems for step in problem.path}
     paths = set()
-    spellings = set()
+    texts: set[str] = set()
     for path, value in secrets:
-        paths.add(masked_path(path))
-        for text in map(str.strip, _strings(value)):
-            if len(text) >= MIN_CHARACTERS:
-                spellings.update(spellings_of(text))
-    search = _Search(spellings)
+        if path and (isinstance(path[-1], str) or path[-1] in steps):  # Most items of a long list have no problem.
+            paths.add(masked_path(path))
+        if len(texts) <= _MAX_SECRETS:
+            texts.update(text for text in map(str.strip, _strings(value)) if len(text) >= MIN_CHARACTERS)
+    are_too_many = len(texts) > _MAX_SECRETS
+    search = _Search(() if are_too_many else {spelling for text in texts for spelling in spellings_of(text)})
+
+    def may_quote(reason: str) -> bool:
+        return not is_constant(reason) if are_too_many else search.may_quote(reason)
 
     def hidden(problem: Problem) -> Problem:
         is_secret = any(problem.path[: n + 1] in paths for n in range(len(problem.path)))
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
-        if spellings and problem.reason != SECRET_REASON and search.may_quote(problem.reason):
+        if texts and problem.reason != SECRET_REASON and may_quote(problem.reason):
             return concealed(problem, problem.value, QUOTES_A_SECRET)
         return problem
 

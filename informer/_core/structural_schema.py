@@ -8,6 +8,7 @@ from typing import Any, Final
 type Schema = Mapping[str, Any]
 
 EMBEDDED: Final = "x-kubernetes-embedded-resource"
+INT_OR_STRING: Final = "x-kubernetes-int-or-string"
 PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
 ANYTHING: Final[Schema] = {PRESERVE: True}
 OBJECT_MEMBERS: Final[Mapping[str, Schema]] = dict.fromkeys(("apiVersion", "kind", "metadata"), ANYTHING)

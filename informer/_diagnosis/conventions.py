@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from informer._core.structural_schema import Schema
-from informer.checks._crd_schema import INT_OR_STRING, schema_at, types_of
+from informer._core.structural_schema import INT_OR_STRING, Schema
+from informer.checks._crd_schema import schema_at, types_of
 
 type Names = Sequence[str | int | None]
 

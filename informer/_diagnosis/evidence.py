@@ -24,7 +24,7 @@ from attrs import evolve, frozen
 from informer._codec.fields import Steps
 from informer._core.problems import path_text
 from informer._core.resource import Resource
-from informer._core.structural_schema import Schema
+from informer._core.structural_schema import INT_OR_STRING, Schema
 from informer._diagnosis import conventions
 from informer._diagnosis.clues import TEXT_FAULTS, Clues
 from informer._diagnosis.findings import Finding, Verdict
@@ -40,7 +40,7 @@ from informer._diagnosis.suspects import (
     values_at,
 )
 from informer.checks._by_name import CheckOption
-from informer.checks._crd_schema import INT_OR_STRING, types_of
+from informer.checks._crd_schema import types_of
 from informer.checks._field_checks import parsed
 from informer.checks._value_types import RANGES
 

@@ -3,10 +3,10 @@
 The API server validates an object when it is written, never when it is read. If a schema becomes stricter, existing
 objects therefore stay as they are until a write fails or a typed client cannot decode them.
 
-1. `Translation` converts the structural schema to JSON Schema.
-2. `validator` extends the `jsonschema` library with Kubernetes' keywords, `nullable` and `x-kubernetes-*`.
-3. For each object, `prune_and_default` does what the API server does before it validates.
-4. `_problem` converts each validation error to a `Problem`.
+1. `Compiler` turns the structural schema of each version into rules.
+2. For each object, `prune_and_default` does what the API server does before it validates.
+3. `violations` applies the rules, and `_problem` converts each violation to a `Problem`.
+4. `without_secrets` hides the values that `_passwords` finds.
 
 See "Specifying a structural schema" in the Kubernetes documentation.
 """
@@ -14,86 +14,57 @@ See "Specifying a structural schema" in the Kubernetes documentation.
 from __future__ import annotations
 
 import json
-import math
-import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import date
-from functools import partial
-from typing import TYPE_CHECKING, Any
+from functools import reduce
+from itertools import islice
+from operator import getitem
+from typing import Any, Literal, NamedTuple
 
-from attrs import define, field
-
-from informer._codec import fields, raw_json
+from informer._codec import fields
 from informer._codec.fields import Steps
 from informer._core.constant_reasons import constant
 from informer._core.objects import KubeObject
-from informer._core.problems import JSON_TYPES, JsonType, Path, Problem, are_plain, as_secret
+from informer._core.problems import JSON_TYPES, MAX_PROBLEMS, JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
-from informer._core.structural_schema import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema
-from informer.checks import _openapi_formats as openapi_formats
-from informer.checks._pruning import prune_and_default
+from informer._core.structural_schema import EMBEDDED, INT_OR_STRING, OBJECT_MEMBERS, PRESERVE, Schema
+from informer.checks._pruning import Layout, prune_and_default
+from informer.checks._schema_rules import Compiler, Rules, Violation, require_shapes, violations
+from informer.checks._work_limit import Work, WorkLimitError
 
-if TYPE_CHECKING:
-    from informer.checks._patterns import Pattern
-
-INT_OR_STRING = "x-kubernetes-int-or-string"
-LIST_TYPE = "x-kubernetes-list-type"
-_RULES = "x-kubernetes-validations"
 _MEMBERS = ("items", "additionalProperties")
-_DROPPED_IF_EMPTY = ("anyOf", "enum", "oneOf", "type")
-# The keywords that need no translation. `$ref` and `uniqueItems` are absent because the API server rejects them in a
-# CRD. `Translation._note` removes a `pattern` or `format` again if it is unsupported.
-_PLAIN = (
-    *("enum", "exclusiveMaximum", "exclusiveMinimum", "format", "maximum", "maxItems", "maxLength", "maxProperties"),
-    *("minimum", "minItems", "minLength", "minProperties", "multipleOf", "nullable", "pattern", "required", "type"),
-    *(INT_OR_STRING, EMBEDDED, LIST_TYPE, "x-kubernetes-list-map-keys"),
-)
-_SHAPES: Mapping[str, tuple[Any, str]] = {
-    "properties": (Mapping, "an object"),
-    **dict.fromkeys(("allOf", "anyOf", "enum", "oneOf", "required", _RULES), (list | tuple, "a list")),
-    **dict.fromkeys(("format", "pattern", "type"), (str, "a string")),
-    **{word: (int | float, "a number") for word in _PLAIN if word.startswith(("min", "max", "multiple"))},
-}
+_TOO_MUCH_WORK = constant("too large or complex for checks.schema; shorten its longest lists and strings")
+
+# True for a password. Otherwise the fields that contain a password, with None for every item or value.
+type _PasswordPlaces = Literal[True] | Mapping[str | None, _PasswordPlaces]
 
 
-def _one_of(values: list[Any]) -> str:
-    if not values:
-        return "no value"
-    return f"one of {', '.join(json.dumps(one) for one in values[:10])}{', …' * (len(values) > 10)}"
+class _Version(NamedTuple):
+    """The compiled schema of one version of a CRD."""
 
+    layout: Layout
+    rules: Rules
+    passwords: _PasswordPlaces
 
-_EXPECTED: Mapping[str, Callable[[Any], str]] = {
-    "enum": _one_of,
-    "maxItems": lambda value: f"at most {value} items",
-    "maxLength": lambda value: f"at most {value} characters",
-    "maxProperties": lambda value: f"at most {value} members",
-    "maximum": lambda value: f"a number up to {value}",
-    "minItems": lambda value: f"at least {value} items",
-    "minLength": lambda value: f"at least {value} characters",
-    "minProperties": lambda value: f"at least {value} members",
-    "minimum": lambda value: f"a number from {value}",
-    "multipleOf": lambda value: f"a multiple of {value}",
-    "pattern": lambda value: f"a match of {value}",
-    "format": lambda value: f"the format {value}",
-    "type": str,
-    INT_OR_STRING: lambda _: "integer or string",
-}
-_REASONS = {
-    "additionalProperties": constant("has members that are not allowed"),
-    "maxItems": constant("too many items"),
-    "maxLength": constant("too long"),
-    "maxProperties": constant("too many members"),
-    "maximum": constant("too large"),
-    "minItems": constant("too few items"),
-    "minLength": constant("too short"),
-    "minProperties": constant("too few members"),
-    "minimum": constant("too small"),
-    "multipleOf": constant("not a multiple"),
-    "allOf": constant("does not fit all schemas of allOf"),
-    "anyOf": constant("fits no schema of anyOf"),
-    "oneOf": constant("does not fit exactly one schema of oneOf"),
-    "not": constant("fits the schema of not"),
-}
+    def problems(self, obj: dict[str, Any], stored_values: fields.Values) -> Iterator[Problem]:
+        """Prune and default an object in place, and yield its problems.
+
+        They are sorted and masked in batches. An informer reads only the first batch, but a caller that filters the
+        problems needs them all. The batches grow, because each of them costs a search for passwords.
+
+        Raises:
+            WorkLimitError: The object is too much work.
+        """
+        work = Work()
+        prune_and_default(obj, self.layout, work)
+        found = violations(self.rules, obj, work)
+        batch_size = MAX_PROBLEMS + 1
+        while batch := [*islice(found, batch_size)]:
+            batch.sort(key=lambda violation: [*map(str, violation.path)])
+            problems = [_problem(violation, self.layout.schema, obj, stored_values) for violation in batch]
+            yield from without_secrets(problems, _passwords(self.passwords, obj, ()))
+            batch_size *= 2
 
 
 class SchemaCheck:
@@ -108,6 +79,8 @@ class SchemaCheck:
     - A number that the server accepts only because it converts it, such as 0 for `minimum: 0.5`, or 97 for `enum: [a]`.
     - An empty list in place of a string with a `format`.
     - An empty or unknown field in the `metadata` of an embedded resource, if it violates the schema. The server drops it.
+    - An object that would take more than about two seconds to check, such as one with 500,000 items that each get 30
+      defaults. The work is counted, so the verdict does not depend on the machine.
 
     Attributes:
         versions: The names of the CRD's versions, with the storage version first.
@@ -116,16 +89,18 @@ class SchemaCheck:
     """
 
     def __init__(self, crd: Mapping[str, Any]) -> None:
-        translation = Translation()
         self._name, schemas = _read(as_stored(crd))
         self._schemas = {version: _prepared(schema) for version, schema in schemas.items()}
         self.versions: Sequence[str] = tuple(schemas)
-        self._validators: dict[str, Any] = {}
+        self._compiled: dict[str, _Version] = {}
+        unjudged: list[str] = []
         for version, schema in self._schemas.items():
-            before = len(translation.unjudged)
-            self._validators[version] = validator(translation(schema))
-            translation.unjudged[before:] = [f"{version}: {text}" for text in translation.unjudged[before:]]
-        self.unjudged: Sequence[str] = tuple(translation.unjudged)
+            compiler = Compiler()
+            rules = compiler.rules(schema)
+            # Like an embedded resource, the object keeps `apiVersion`, `kind` and `metadata` without declaring them.
+            self._compiled[version] = _Version(Layout({**schema, EMBEDDED: True}), rules, _password_places([schema]))
+            unjudged += [f"{version}: {text}" for text in compiler.unjudged]
+        self.unjudged: Sequence[str] = tuple(unjudged)
 
     def __repr__(self) -> str:
         return f"checks.schema({self._name}: {', '.join(self._schemas)})"
@@ -147,24 +122,17 @@ class SchemaCheck:
         """
         value = obj.to_dict()
         version = self._version_of(value)
-        schema = self._schemas.get(version)
-        if schema is None:
+        if version not in self._compiled:
             known = ", ".join(self._schemas)
             reason = f"the CRD {self._name} has no such version"
             yield Problem(
                 ("apiVersion",), json.dumps(value["apiVersion"]), reason, f"one of {known}", expected_types=("string",)
             )
             return
-        # These fields are never pruned, and keywords at the root, such as `minProperties`, count them.
-        kept = {name: value.pop(name) for name in OBJECT_MEMBERS if name in value}
-        prune_and_default(value, schema)
-        value |= kept
-        stored_values = fields.Values(obj.raw)
-        errors = self._validators[version].iter_errors(value)
-        ordered = sorted(errors, key=lambda error: [str(part) for part in error.absolute_path])
-        if ordered:
-            problems = [_problem(error, schema, stored_values) for error in ordered]
-            yield from without_secrets(problems, _passwords([schema], value, ()))
+        try:
+            yield from self._compiled[version].problems(value, fields.Values(obj.raw))
+        except WorkLimitError:
+            yield Problem((), "", _TOO_MUCH_WORK)
 
     def _version_of(self, value: Mapping[str, Any]) -> str:
         return str(value.get("apiVersion", "")).rpartition("/")[2] or self.versions[0]
@@ -172,24 +140,42 @@ class SchemaCheck:
 
 def without_passwords(check: SchemaCheck, problems: Sequence[Problem], obj: KubeObject) -> list[Problem]:
     """Return what a model or another check has found in an object, without the values that have `format: password`."""
+    if not any(version.passwords for version in check._compiled.values()):
+        return [*problems]
     try:
         value = obj.to_dict()
-        return without_secrets(problems, _passwords([check._schemas.get(check._version_of(value), {})], value, ()))
+        version = check._compiled.get(check._version_of(value))
+        return without_secrets(problems, _passwords(version.passwords, value, ()) if version else ())
     except ValueError, RecursionError:
         return [as_secret(problem) if problem.value else problem for problem in problems]
 
 
-def _passwords(schemas: Iterable[Schema], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
-    """Yield the path and value of each field that has `format: password` in one of its schemas."""
-    parts = [part for schema in schemas for part in _combined(schema)]
-    if any(part.get("format") == "password" for part in parts):
+def _password_places(schemas: Iterable[Schema]) -> _PasswordPlaces:
+    """Return where one of the schemas of a value has `format: password`."""
+    below: defaultdict[str | None, list[Schema]] = defaultdict(list)
+    for part in (part for schema in schemas for part in _combined(schema)):
+        if part.get("format") == "password":
+            return True
+        for name, member in part.get("properties", {}).items():
+            below[name].append(member)
+        for word in _MEMBERS:
+            if isinstance(part.get(word), Mapping):
+                below[None].append(part[word])
+    return {step: places for step, inner in below.items() if (places := _password_places(inner))}
+
+
+def _passwords(places: _PasswordPlaces, value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
+    """Yield the path and value of each password in a value."""
+    if places is True:
         yield path, value
     elif isinstance(value, dict | list):
         for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
-            if below := [found for part in parts if (found := schema_at(part, (step,)))]:
-                yield from _passwords(below, inner, (*path, step))
-    elif members := [one for part in parts for word in _MEMBERS if isinstance(one := part.get(word), Mapping)]:
-        yield from _passwords(members, value, path)  # a single password stands in place of a list or a map of them
+            if isinstance(step, str) and step in places:
+                yield from _passwords(places[step], inner, (*path, step))
+            if None in places:
+                yield from _passwords(places[None], inner, (*path, step))
+    elif None in places:  # a single password stands in place of a list or a map of them
+        yield from _passwords(places[None], value, path)
 
 
 def _combined(schema: Schema) -> Iterator[Schema]:
@@ -200,27 +186,23 @@ def _combined(schema: Schema) -> Iterator[Schema]:
             yield from _combined(part)
 
 
-def _problem(error: Any, root: Schema, stored_values: fields.Values) -> Problem:
-    word, path = str(error.validator), tuple(error.absolute_path)
-    value = "" if error.instance is None and word in {"required", EMBEDDED} else _json(error.instance)
-    if value.startswith(("{", "[")) and (stored := stored_values.at(path)):
-        # Report the stored value, before pruning and defaulting, because the fix command tests for it.
-        value = _json(raw_json.decode_json(stored))
-    expected = _EXPECTED.get(word)
-    named = word == EMBEDDED and path[-1] != "metadata"
-    field_schema = schema_at(root, path)
+def _problem(violation: Violation, root: Schema, obj: dict[str, Any], stored_values: fields.Values) -> Problem:
+    field_schema = schema_at(root, violation.path)
     return Problem(
-        path,
-        value,
-        _REASONS.get(word) or error.message,
-        "" if expected is None else expected(error.validator_value),
+        violation.path,
+        "" if violation.is_missing else _json_at(violation.path, obj, stored_values),
+        violation.reason,
+        violation.expected,
         expected_is_constant=True,
-        expected_types=("string",) if named else types_of(field_schema),
+        expected_types=violation.types or types_of(field_schema),
         expected_is_plain="enum" in field_schema and are_plain(one for one in field_schema["enum"] if one is not None),
     )
 
 
-def _json(value: object) -> str:
+def _json_at(path: Path, obj: Any, stored_values: fields.Values) -> str:
+    value = reduce(getitem, path, obj)
+    if isinstance(value, dict | list) and (stored := stored_values.at(path)):
+        return stored.decode()  # The fix command tests for the stored value, before pruning and defaulting.
     return json.dumps(value, separators=(",", ":"))
 
 
@@ -260,16 +242,9 @@ def types_of(schema: Schema) -> tuple[JsonType, ...]:
     return (schema["type"],) if schema.get("type") in JSON_TYPES else ()
 
 
-def _require_shapes(schema: Schema, where: str) -> None:
-    """Reject a schema keyword whose value has the wrong type. Otherwise valid objects would be reported as invalid."""
-    for word, (types, expected) in _SHAPES.items():
-        if word in schema and not isinstance(schema[word], types):
-            raise ValueError(f"the keyword {word!r} of the schema at {where or 'its root'} must be {expected}")
-
-
 def _prepared(schema: Mapping[str, Any]) -> dict[str, Any]:
     """Return the root schema without `apiVersion`, `kind` and `metadata`, which are not checked."""
-    _require_shapes(schema, "")
+    require_shapes(schema, "")
     properties = {name: part for name, part in (schema.get("properties") or {}).items() if name not in OBJECT_MEMBERS}
     required = [name for name in schema.get("required") or () if name not in OBJECT_MEMBERS]
     return {**schema, "properties": properties, "required": required}
@@ -321,229 +296,3 @@ def _member(value: Any, *path: str) -> Any:
     for name in path:
         value = value.get(name) if isinstance(value, Mapping) else None
     return value
-
-
-@define
-class Translation:
-    """Converts structural schemas to JSON Schema, and records the constraints that it has to leave out.
-
-    Attributes:
-        unjudged: A description of each constraint that was left out.
-    """
-
-    unjudged: list[str] = field(factory=list)
-
-    def __call__(self, schema: Any, where: str = "") -> dict[str, Any]:
-        """Return the JSON Schema for the schema of the field at path `where`.
-
-        Raises:
-            ValueError: The schema is malformed. The message gives the path.
-        """
-        if not isinstance(schema, Mapping):
-            text = f"the schema at {where or 'its root'} must be a mapping, not {type(schema).__name__}"
-            raise ValueError(text)  # noqa: TRY004 - a fault of the document, not of an argument
-        _require_shapes(schema, where)
-        # The server drops these when it stores the CRD. In JSON Schema, an empty `enum` or `anyOf` rejects every value.
-        schema = {word: value for word, value in schema.items() if word not in _DROPPED_IF_EMPTY or value}
-        made: dict[str, Any] = {word: schema[word] for word in _PLAIN if word in schema}
-        if schema.get(INT_OR_STRING):
-            made.pop("type", None)
-        if "enum" in made:  # the server rejects null even if it is listed
-            made["enum"] = [one for one in made["enum"] if one is not None]
-        self._note(schema, made, where)
-        if "properties" in schema:
-            parts = schema["properties"].items()
-            made["properties"] = {name: self(part, f"{where}.{name}".strip(".")) for name, part in parts}
-        for word in ("items", "not"):
-            if word in schema:
-                made[word] = self(schema[word], f"{where}[*]" if word == "items" else where)
-        if isinstance(schema.get("additionalProperties"), Mapping):
-            made["additionalProperties"] = self(schema["additionalProperties"], f"{where}[*]")
-        elif schema.get("additionalProperties") is False:
-            made["additionalProperties"] = False
-        for word in ("allOf", "anyOf", "oneOf"):
-            if word in schema:
-                made[word] = [self(part, where) for part in schema[word]]
-        return made
-
-    def _note(self, schema: Schema, made: dict[str, Any], where: str) -> None:
-        rules = len(schema.get(_RULES, ()))
-        if rules:
-            self.unjudged.append(f"{where or 'the root'}: {rules} CEL rule{'s' * (rules > 1)} ({_RULES})")
-        if "pattern" in made:
-            try:
-                _compiled(made["pattern"])
-            except ValueError as error:
-                self.unjudged.append(f"{where}: pattern {made.pop('pattern')!r}: {error}")
-        if "format" in made and made["format"] in openapi_formats.UNJUDGED:
-            self.unjudged.append(f"{where}: format {made.pop('format')!r}")
-
-
-def validator(schema: Schema) -> Any:
-    """Return a `jsonschema` validator for a translated schema.
-
-    Raises:
-        ImportError: `jsonschema` is not installed.
-    """
-    try:
-        import jsonschema  # noqa: PLC0415 - it is an extra; `import_module` would hide it from PyInstaller
-    except ImportError as error:
-        raise ImportError(
-            "checks.schema needs the library jsonschema: pip install 'kube-informer[schema]'", name="jsonschema"
-        ) from error
-    invalid = jsonschema.exceptions.ValidationError
-    plain = jsonschema.Draft4Validator.VALIDATORS
-    extended = jsonschema.validators.extend(
-        jsonschema.Draft4Validator,
-        {word: partial(_unless_null, plain[word]) for word in ("allOf", "anyOf", "not", "oneOf")}
-        | {
-            "enum": partial(_enum, invalid),
-            "format": partial(_format, invalid),
-            "multipleOf": partial(_multiple_of, invalid),
-            "pattern": partial(_pattern, invalid),
-            "required": partial(_required, invalid),
-            "type": partial(_type, invalid),
-            EMBEDDED: partial(_embedded, invalid),
-            INT_OR_STRING: partial(_int_or_string, invalid),
-            LIST_TYPE: partial(_list_type, invalid),
-        },
-    )
-    return extended(schema)
-
-
-# The following functions implement schema keywords. jsonschema calls them with the validator, the keyword's value, the
-# instance and the schema. A first argument `invalid` is jsonschema's ValidationError class.
-
-
-def _type(invalid: Any, _: Any, wanted: str, value: Any, schema: Schema) -> Iterator[Any]:
-    if value is None and schema.get("nullable"):
-        return
-    if not _is_a(wanted, value):
-        yield invalid(f"{json_type(value)}, not {_article(wanted)}")
-
-
-def _int_or_string(invalid: Any, _: Any, wanted: bool, value: Any, schema: Schema) -> Iterator[Any]:
-    nullable = value is None and schema.get("nullable")
-    if wanted and not nullable and not _is_a("integer", value) and not isinstance(value, str):
-        yield invalid(f"{json_type(value)}, neither an integer nor a string")
-
-
-def _unless_null(
-    plain: Callable[..., Iterator[Any]], known: Any, parts: Any, value: Any, schema: Schema
-) -> Iterator[Any]:
-    """Apply a keyword unless the value is null. The API server checks a null only against `type` and `enum`."""
-    if value is not None:
-        yield from plain(known, parts, value, schema)
-
-
-def _multiple_of(invalid: Any, _: Any, factor: float, value: Any, _schema: Schema) -> Iterator[Any]:
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        return
-    # For an integer, the API server truncates the factor, so no integer is a multiple of 0.5.
-    if isinstance(value, int):
-        fits = factor >= 1 and value % int(factor) == 0
-    else:  # Allow for rounding errors, so that 19.99 is a multiple of 0.01.
-        fits = abs(math.remainder(value, factor)) <= 1e-9 * abs(value)
-    if not fits:
-        yield invalid("not a multiple")
-
-
-def _enum(invalid: Any, _: Any, values: list[Any], value: Any, _schema: Schema) -> Iterator[Any]:
-    if not any(_same(value, one) for one in values):
-        yield invalid("not one of the allowed values")
-
-
-def _required(invalid: Any, _: Any, names: list[str], value: Any, _schema: Schema) -> Iterator[Any]:
-    if isinstance(value, Mapping):
-        for name in names:
-            if name not in value:
-                yield invalid("required, and missing", path=(name,), instance=None)
-
-
-def _compiled(pattern: str) -> Pattern:
-    from informer.checks._patterns import compiled  # noqa: PLC0415 - it is slow to import, and few programs need it
-
-    return compiled(pattern)
-
-
-def _pattern(invalid: Any, _: Any, pattern: str, value: Any, _schema: Schema) -> Iterator[Any]:
-    if isinstance(value, str) and not _compiled(pattern).is_in(value):
-        yield invalid("does not match the pattern")
-
-
-def _format(invalid: Any, _: Any, name: str, value: Any, schema: Schema) -> Iterator[Any]:
-    if reason := openapi_formats.problem(name, value, schema.get("type", "")):
-        yield invalid(reason)
-
-
-def _list_type(invalid: Any, _: Any, kind: str, value: Any, schema: Schema) -> Iterator[Any]:
-    if kind not in {"set", "map"} or not isinstance(value, list):
-        return
-    keys = schema.get("x-kubernetes-list-map-keys", ()) if kind == "map" else ()
-    seen: set[str] = set()
-    for number, item in enumerate(value):
-        if kind == "map" and not isinstance(item, Mapping):
-            continue  # The `items` keyword reports the wrong type.
-        identity = repr(_ordered({key: item.get(key) for key in keys} if kind == "map" else item))
-        if identity in seen:
-            yield invalid(f"the same {'keys' if kind == 'map' else 'item'} twice", path=(number,), instance=item)
-        seen.add(identity)
-
-
-_KIND = re.compile(r"[A-Za-z]([-A-Za-z0-9]*[A-Za-z0-9])?")
-
-
-def _embedded(invalid: Any, _: Any, wanted: bool, value: Any, _schema: Schema) -> Iterator[Any]:
-    if not wanted or not isinstance(value, Mapping):
-        return
-    for name in ("apiVersion", "kind"):
-        text = value.get(name)
-        if text is None:
-            yield invalid("required of an embedded resource, and missing", path=(name,), instance=None)
-        elif not isinstance(text, str) or not text or (name == "kind" and not _KIND.fullmatch(text)):
-            yield invalid("not usable for an embedded resource", path=(name,), instance=text)
-    metadata = value.get("metadata")
-    if metadata is not None and not isinstance(metadata, Mapping):
-        yield invalid(f"{json_type(metadata)}, not an object", path=("metadata",), instance=metadata)
-
-
-def json_type(value: object) -> str:
-    """Return a value's JSON type as a phrase for messages, such as `a string` or `null`."""
-    names = {str: "a string", bool: "a boolean", list: "a list", dict: "an object", type(None): "null"}
-    if isinstance(value, int | float) and not isinstance(value, bool):
-        return "an integer" if isinstance(value, int) else "a number"
-    return names[type(value)]
-
-
-def _article(wanted: str) -> str:
-    return {"array": "a list", "integer": "an integer", "object": "an object"}.get(wanted, f"a {wanted}")
-
-
-def _is_a(wanted: str, value: object) -> bool:
-    if isinstance(value, bool) or value is None:
-        return wanted == "boolean" and value is not None
-    match wanted:
-        case "string":
-            return isinstance(value, str)
-        case "array":
-            return isinstance(value, list)
-        case "object":
-            return isinstance(value, Mapping)
-        case "number":
-            return isinstance(value, int | float)
-        case "integer":  # The API server has 64-bit integers, and accepts 1.0 as 1.
-            return isinstance(value, int | float) and value == int(value) and -(1 << 63) <= value < 1 << 63
-    return False
-
-
-def _same(one: object, other: object) -> bool:
-    return repr(_ordered(one)) == repr(_ordered(other))
-
-
-def _ordered(value: Any) -> Any:
-    """Normalize a value so that equal JSON has an equal `repr`. Keys are sorted, 1.0 becomes 1, and True stays True."""
-    if isinstance(value, Mapping):
-        return sorted((name, _ordered(member)) for name, member in value.items())
-    if isinstance(value, list):
-        return [_ordered(item) for item in value], "list"
-    return int(value) if isinstance(value, float) and value.is_integer() else value

@@ -427,14 +427,12 @@ def schema(crd: Mapping[str, Any]) -> SchemaCheck:
 
     Like the API server on a write, the check first prunes unknown fields and applies defaults. It does not validate
     `metadata`. It also skips CEL rules and unsupported patterns and formats, and lists those in its attribute
-    `unjudged`. It decodes every object, which takes about a millisecond for a large one, so it suits scans better
-    than busy informers.
+    `unjudged`. It decodes every object, and costs a few times as much as `json.loads`.
 
     Args:
         crd: The CustomResourceDefinition (`apiextensions.k8s.io/v1`) as a dict, from a YAML file or the API server.
 
     Raises:
-        ImportError: The `schema` extra is missing. Run `pip install 'kube-informer[schema]'`.
         ValueError: `crd` is not a CRD, or one of its versions has no valid schema.
     """
     return SchemaCheck(crd)

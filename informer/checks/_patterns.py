@@ -8,20 +8,31 @@ or for a free-threaded Python. This module therefore uses Thompson's constructio
 2. `Pattern._add` turns the tree into a graph of steps. A step reads a character, tests an anchor, or branches.
 3. `Pattern.is_in` reads the string once, and tracks all steps that a match can have reached, as the bits of an integer.
 4. `Pattern._follow` moves from one such set to the next. It is cached, so most characters cost only two lookups.
+
+A pattern such as `a.{100}b` has too many such sets for any cache, so `is_in` also counts its work against a limit.
 """
 
 from __future__ import annotations
 
 from functools import lru_cache
+from itertools import chain
 from typing import Literal, assert_never
 
 from informer.checks._pattern_syntax import WORD, Anchor, Characters, Choice, Node, Repeat, Series, parse
+from informer.checks._work_limit import Work
 
 # What is on one side of a position in the string. Anchors depend on nothing else.
 type _Side = Literal["edge", "newline", "word", "other"]
 
 _MOST_NODES = 100_000  # Nested repetitions multiply.
+_CACHED_MOVES = 4096
 _FINAL_STEP = 0
+_MATCH = -1  # in place of a set of steps
+
+# The estimated costs, in the unit of `Work`.
+_COST_PER_LOOKUP = 2
+_COST_PER_VISIT = 3
+_COST_PER_RESULT = 50
 
 
 @lru_cache(maxsize=512)
@@ -46,30 +57,49 @@ class Pattern:
         self._readers: dict[Characters, int] = {}  # the steps that read each set of characters
         self._nodes = 0
         self._first_step = self._add(tree, _FINAL_STEP)
-        self._cached_follow = lru_cache(4096)(self._follow)
+        self._width = 1 + len(self._tests) // 2000  # An operation on a set of steps takes longer for a wide integer.
+        self._cached_follow = lru_cache(_CACHED_MOVES)(self._follow)
         self._cached_classify = lru_cache(1024)(self._classify)
 
-    def is_in(self, text: str) -> bool:
-        """Return whether the pattern matches anywhere in the string."""
-        follow, classify = self._cached_follow, self._cached_classify
+    def is_in(self, text: str, work: Work | None = None) -> bool:
+        """Return whether the pattern matches anywhere in the string.
+
+        Raises:
+            WorkLimitError: The search exceeds the limit, together with the `work` that was done for the same object.
+        """
+        work = work or Work()
+        work.add(_COST_PER_LOOKUP * self._width * (len(text) + 3))
+        # Each result is paid for once per object. Otherwise the verdict would depend on what other objects have cached.
+        characters, moves = work.paid_for[self]
         passed = 0  # the steps that have accepted the previous character
         before: _Side = "edge"
-        for character in text:
-            accepting, after = classify(character)
-            waiting = follow(passed, before, after)
-            if waiting is None:
+        for character in chain(text, [""]):
+            if character not in characters:
+                work.add(_COST_PER_RESULT * (1 + len(self._readers)))
+                characters[character] = self._cached_classify(character)
+            accepting, after = characters[character]
+            move = (passed, before, after)
+            if (waiting := moves.get(move)) is None:
+                waiting, visits = self._cached_follow(*move)
+                work.add(_COST_PER_RESULT + _COST_PER_VISIT * self._width * visits)
+                if len(moves) == _CACHED_MOVES:
+                    moves.clear()
+                moves[move] = waiting
+            if waiting == _MATCH:
                 return True
             passed = waiting & accepting
             before = after
-        return follow(passed, before, "edge") is None
+        return False
 
     def _classify(self, character: str) -> tuple[int, _Side]:
-        """Return the steps that accept a character, and what the character is to an anchor."""
+        """Return the steps that accept a character, and what the character is to an anchor. An empty one is the end."""
+        if not character:
+            return 0, "edge"
         accepting = sum(steps for characters, steps in self._readers.items() if character in characters)
         return accepting, "word" if character in WORD else "newline" if character == "\n" else "other"
 
-    def _follow(self, passed: int, before: _Side, after: _Side) -> int | None:
-        """Return the steps that can read the next character, or None if a match ends at this position."""
+    def _follow(self, passed: int, before: _Side, after: _Side) -> tuple[int, int]:
+        """Return the steps that can read the next character, or `_MATCH`, and how many steps this has visited."""
         pending = [self._first_step]  # A match can start at any position.
         while passed:
             step = passed.bit_length() - 1
@@ -87,7 +117,7 @@ class Pattern:
                 waiting |= 1 << step
             elif test is None or _holds(test, before, after):
                 pending += self._successors[step]
-        return None if _FINAL_STEP in seen else waiting
+        return _MATCH if _FINAL_STEP in seen else waiting, len(seen)
 
     def _add(self, node: Node, then: int) -> int:
         """Add the steps of a node, which lead to the step `then`. Return the first of them."""

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import copy
-import dis
 import json
-import sys
 
 import pytest
 import yaml
@@ -14,7 +12,6 @@ from hypothesis import strategies as st
 
 from informer import FieldCheck, KubeObject, ScanReport, checks, scan
 from informer._listerwatcher.protocol import Page
-from informer.checks import _crd_schema as crd_schema
 from informer.checks import _openapi_formats as openapi_formats
 from tests.checks.schema_cases import CASES, SPEC_SCHEMA, crd
 from tests.degraded.support import Scripted, widget
@@ -161,21 +158,6 @@ def test_malformed_crd_is_rejected(document: object, message: str) -> None:
     """When `checks.schema` gets anything but a CRD with a schema, it should raise a ValueError that says what is wrong."""
     with pytest.raises(ValueError, match=message):
         checks.schema(document)
-
-
-def test_missing_jsonschema_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When `checks.schema(crd)` is called without the jsonschema package installed, it should raise an ImportError that
-    suggests `pip install 'kube-informer[schema]'`.
-    """
-    monkeypatch.setitem(sys.modules, "jsonschema", None)
-    with pytest.raises(ImportError, match=r"pip install 'kube-informer\[schema\]'"):
-        checks.schema(crd(SPEC_SCHEMA))
-
-
-def test_jsonschema_is_imported_by_a_statement() -> None:
-    """When a tool such as PyInstaller searches the bytecode for the modules to bundle, it should find jsonschema."""
-    instructions = dis.get_instructions(crd_schema.validator)
-    assert "jsonschema" in [one.argval for one in instructions if one.opname == "IMPORT_NAME"]
 
 
 async def test_scan_combines_the_schema_with_other_checks() -> None:

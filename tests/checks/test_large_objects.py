@@ -5,15 +5,26 @@ from __future__ import annotations
 import json
 from difflib import SequenceMatcher
 from itertools import islice
+from random import Random
+from typing import Any
 from unittest import mock
 
 import pytest
 
 from informer import FieldCheck, KubeObject, Problem, checks
 from informer._codec import fields
+from informer._core import secret_values
+from informer._core.problems import QUOTES_A_SECRET
+from informer._degraded.validator import Validator
+from informer.checks import _crd_schema as crd_schema
 from informer.checks import _field_checks as field_checks
+from informer.checks import _work_limit as work_limit
 from informer.checks._by_name import KINDS
 from informer.checks._field_checks import MisspeltPaths
+from tests.checks.schema_cases import crd
+
+TEXT = {"type": "string"}
+TOO_MUCH = "too large or complex for checks.schema; shorten its longest lists and strings"
 
 
 def with_spec(spec: object) -> KubeObject:
@@ -65,3 +76,92 @@ def test_exponent_may_have_thousands_of_leading_zeros() -> None:
     assert [problem.reason for problem in check(with_spec(f"e-{'0' * 5000}10"))] == [
         "not a quantity: there is no number"
     ]
+
+
+def list_of(items: dict[str, Any], **keywords: Any) -> checks.SchemaCheck:
+    return checks.schema(crd({"type": "array", "items": items, **keywords}))
+
+
+@pytest.mark.parametrize(
+    ("items", "last"), [(100, "spec[99]"), (101, "and more problems"), (5000, "and more problems")]
+)
+def test_schema_check_stops_after_101_problems(items: int, last: str) -> None:
+    """When every item violates the schema, an informer should build at most 101 problems, and say if there are more."""
+    with mock.patch.object(crd_schema, "Problem", wraps=Problem) as built:
+        problems = Validator([list_of(TEXT)], None)(with_spec([0] * items))[1]
+    assert built.call_count == min(items, 101)
+    assert str(problems[-1]).startswith(last)
+
+
+def test_caller_that_filters_gets_every_problem() -> None:
+    """When a check wraps `checks.schema` and ignores its first 500 problems, it should still get the one after them."""
+    problems = [*list_of(TEXT | {"maxLength": 1})(with_spec([0] * 500 + ["long"]))]
+    assert len(problems) == 501
+    assert [problem.path_text for problem in problems if problem.reason == "too long"] == ["spec[500]"]
+
+
+@pytest.mark.parametrize(
+    ("items", "spec"),
+    [
+        ({"type": "object", "properties": {f"a{n}": TEXT | {"default": "x"} for n in range(30)}}, [{}] * 2000),
+        ({"type": "integer", "anyOf": [{"minimum": n} for n in range(30, -1, -1)]}, [0] * 2000),
+        ({"type": "integer", "allOf": [{"maximum": n} for n in range(30)]}, [0] * 2000),
+        (TEXT | {"pattern": "a.{20}c"}, ["".join(Random(0).choices("ab", k=6000)) + "a" * 21 + "c"]),
+    ],
+    ids=["defaults", "anyOf", "allOf", "pattern"],
+)
+def test_object_that_multiplies_the_work_is_refused(items: dict[str, Any], spec: list[Any]) -> None:
+    """When a valid object exceeds the limit on work, it should be refused, even if the pattern's cache is warm."""
+    check = list_of(items)
+    assert not [*check(with_spec(spec))]
+    with mock.patch.object(work_limit, "MAX_STEPS", work_limit.MAX_STEPS // 250):  # for 6 kB instead of 1.5 MB
+        assert [str(problem) for problem in check(with_spec(spec))] == [TOO_MUCH]
+
+
+@pytest.mark.parametrize(
+    ("check", "spec"),
+    [
+        (
+            list_of(TEXT | {"anyOf": [{"format": name} for name in ("ipv4", "ipv6", "cidr")]}),
+            [f"10.{n // 256}.{n % 256}.0/24" for n in range(1900)],
+        ),
+        (list_of(TEXT | {"pattern": "^[A-Za-z0-9+/]*={0,2}$", "format": "byte"}), ["YWJj" * 7500]),
+        (list_of({"type": "integer", "format": "int32", "minimum": 0, "maximum": 9}), [0] * 15_000),
+        (
+            list_of(
+                {
+                    "type": "object",
+                    "required": ["host"],
+                    "properties": {
+                        "host": TEXT
+                        | {"maxLength": 253, "pattern": r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z]+)*$"},
+                        "protocol": TEXT | {"default": "TCP", "enum": ["TCP", "UDP"]},
+                    },
+                },
+                **{"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["host", "protocol"]},
+            ),
+            [{"host": f"h{n}.test"} for n in range(1500)],
+        ),
+    ],
+    ids=["networks", "file", "numbers", "routes"],
+)
+def test_largest_ordinary_object_is_within_the_limit(check: checks.SchemaCheck, spec: list[Any]) -> None:
+    """When an ordinary object has a fiftieth of 1.5 MB, it should need less than a fiftieth of the limit on work."""
+    with mock.patch.object(work_limit, "MAX_STEPS", work_limit.MAX_STEPS // 50):
+        assert not [*check(with_spec(spec))]
+
+
+def test_too_many_passwords_hide_reasons_without_a_search() -> None:
+    """When an object has more passwords than are searched for, it should hide every reason that is not a constant."""
+    passwords = [f"sunflower-{number}" for number in range(secret_values._MAX_SECRETS + 2)]
+    spec = {"passwords": passwords, "size": 2}
+    parts = {"passwords": {"type": "array", "items": TEXT | {"format": "password"}}, "size": {"maximum": 1}}
+
+    def quoting(_: KubeObject) -> list[Problem]:
+        return [Problem(("spec", "user"), "", f"cannot log in with {passwords[-1]}")]
+
+    validate = Validator([checks.schema(crd({"type": "object", "properties": parts})), quoting], None)
+    with mock.patch.object(secret_values, "spellings_of") as spelled:
+        problems = validate(with_spec(spec))[1]
+    assert [problem.reason for problem in problems] == ["too large", QUOTES_A_SECRET]
+    assert not spelled.called
