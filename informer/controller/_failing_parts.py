@@ -40,9 +40,6 @@ class _Series:
     finished_reconciles: int = 0  # since the last failure, including the reconcile that had it
     warned_at: dict[Hashable, float] = field(factory=dict)  # by the signature of the exception
 
-    def is_over(self, now: float) -> bool:
-        return self.finished_reconciles > 1 and now > self.quiet_at
-
 
 @define
 class _Parts:
@@ -50,6 +47,11 @@ class _Parts:
 
     reconciled: Reconciled | None
     series: dict[str, _Series] = field(factory=dict)
+    running_since: float = math.inf  # when the running reconcile began, if there is one
+
+    def is_over(self, series: _Series, now: float) -> bool:
+        # The clock stops during a reconcile, because a request that began in time may take long to fail.
+        return series.finished_reconciles > 1 and min(now, self.running_since) > series.quiet_at
 
 
 class Failing(NamedTuple):
@@ -85,7 +87,7 @@ class FailingParts:
             parts = self._by_key.setdefault(key, _Parts(reconciled))
             parts.reconciled = reconciled
             series = parts.series.get(caught.part)
-            if series is None or series.is_over(now):
+            if series is None or parts.is_over(series, now):
                 series = parts.series[caught.part] = _Series(now)
             series.last_at = now
             series.quiet_at = now + caught.retry_seconds + _QUIET_SECONDS
@@ -97,18 +99,21 @@ class FailingParts:
             return True
 
     def on_reconcile(self, key: str, uid: str) -> None:
-        """End the series of a key whose object has been recreated."""
+        """Note that a reconcile begins, and end the series of a key whose object has been recreated."""
         self._clock = asyncio.get_running_loop().time
-        parts = self._by_key.get(key)
-        if parts and parts.reconciled and parts.reconciled.object.uid != uid:
-            self.forget(key)
+        if parts := self._by_key.get(key):
+            parts.running_since = self._clock()
+            if parts.reconciled and parts.reconciled.object.uid != uid:
+                self.forget(key)
 
-    def on_finished(self, key: str) -> None:
-        """Count a finished reconcile, in which each part of the key has had a chance to fail again."""
+    def on_finished(self, key: str, *, was_skipped: bool) -> None:
+        """Note that a reconcile has finished. If it was skipped for a quarantine, its parts had no chance to fail."""
         if parts := self._by_key.get(key):
             with self._lock:
-                for series in parts.series.values():
-                    series.finished_reconciles += 1
+                parts.running_since = math.inf
+                if not was_skipped:
+                    for series in parts.series.values():
+                        series.finished_reconciles += 1
 
     def forget(self, key: str) -> None:
         """End all series of a key."""
@@ -125,7 +130,7 @@ class FailingParts:
         with self._lock:
             now = self._clock()
             for parts in self._by_key.values():
-                parts.series = {name: series for name, series in parts.series.items() if not series.is_over(now)}
+                parts.series = {name: one for name, one in parts.series.items() if not parts.is_over(one, now)}
             self._by_key = {key: parts for key, parts in self._by_key.items() if parts.series}
             return [
                 Failing(key, parts.reconciled, series.last_at - series.first_at, series.cause)

@@ -85,6 +85,21 @@ async def test_throttled_part_keeps_its_series(operator):
         assert gauges() == (1, 300)
 
 
+async def test_throttled_part_that_is_slow_to_fail_keeps_its_series(operator):
+    """When each attempt of a throttled part hangs until after the quiet time, it should still continue the series."""
+    numbers = itertools.count()
+
+    async def reconcile(*_):
+        if next(numbers) % 15 == 0:
+            await asyncio.sleep(60)
+            fail(TimeoutError())
+        return Requeue.after(2)
+
+    async with operator(reconcile) as gauges:
+        await asyncio.sleep(60 + 3 * 90 + 75)
+        assert gauges() == (1, 3 * 90)
+
+
 @pytest.mark.parametrize("retry_errors_in", [0, 30, 200])
 async def test_series_ends_after_a_quiet_time(operator, retry_errors_in):
     """When a part stops failing, its age should stop too, and it should count for 30 s more than `retry_errors_in`."""
