@@ -131,9 +131,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The controller {{ $labels.controller }} has been failing to reconcile an object for at least 15 minutes"
+          summary: "The controller {{ $labels.controller }} has been failing to reconcile an object or a node for at least 15 minutes"
           description: >-
-            The leader's log names each object with its error, in a line with "failed:".
+            The leader's log names each object or node with its error, in a line with "failed:".
             Unless that error is a RetryError or comes from a singleton or a task, the object also has an Event:
             kubectl get events -A --field-selector reason=ReconcileFailed
           runbook: docs/on-call.md#from-an-alert

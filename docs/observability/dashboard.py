@@ -42,11 +42,25 @@ ROWS = (
                 "Invalid objects that are kept out of the cache. The log has a fix command for each.",
                 kind="stat",
             ),
-            Panel("Not synced", ((f"count(informer_synced{SELECTED} == 0) or vector(0)", ""),), kind="stat"),
-            Panel("Not live", ((f"count(informer_live{SELECTED} == 0) or vector(0)", ""),), kind="stat"),
-            Panel("Quarantined objects by resource", ((f"informer_quarantined_objects{SELECTED}", WHO),)),
+            Panel(
+                "Not synced",
+                ((f"count(informer_synced{SELECTED} == 0) or vector(0)", ""),),
+                kind="stat",
+            ),
+            Panel(
+                "Not live",
+                ((f"count(informer_live{SELECTED} == 0) or vector(0)", ""),),
+                kind="stat",
+            ),
+            Panel(
+                "Quarantined objects by resource",
+                ((f"informer_quarantined_objects{SELECTED}", WHO),),
+            ),
             Panel("Cached objects", ((f"informer_objects{SELECTED}", WHO),)),
-            Panel("Optional CRDs that are not installed", ((f"1 - (informer_installed{SELECTED} == 0)", WHO),)),
+            Panel(
+                "Optional CRDs that are not installed",
+                ((f"1 - (informer_installed{SELECTED} == 0)", WHO),),
+            ),
             Panel(
                 "Time since contact with the API server",
                 ((f"informer_seconds_since_contact{SELECTED}", WHO),),
@@ -55,12 +69,22 @@ ROWS = (
             ),
             Panel(
                 "Requests",
-                ((f"sum by (verb, outcome) (rate(informer_requests_total{SELECTED}[5m]))", "{{verb}} {{outcome}}"),),
+                (
+                    (
+                        f"sum by (verb, outcome) (rate(informer_requests_total{SELECTED}[5m]))",
+                        "{{verb}} {{outcome}}",
+                    ),
+                ),
                 unit="reqps",
             ),
             Panel(
                 "Changes",
-                ((f"sum by (resource, type) (rate(informer_events_total{SELECTED}[5m]))", "{{resource}} {{type}}"),),
+                (
+                    (
+                        f"sum by (resource, type) (rate(informer_events_total{SELECTED}[5m]))",
+                        "{{resource}} {{type}}",
+                    ),
+                ),
                 unit="ops",
             ),
             Panel(
@@ -85,10 +109,20 @@ ROWS = (
     Row(
         "Controllers",
         (
-            Panel("Leaders", (("sum by (manager) (informer_leader)", "{{manager}}"),), "Each manager should have exactly one leader.", kind="stat"),
+            Panel(
+                "Leaders",
+                (("sum by (manager) (informer_leader)", "{{manager}}"),),
+                "Each manager should have exactly one leader.",
+                kind="stat",
+            ),
             Panel(
                 "Reconciles",
-                (("sum by (controller, result) (rate(informer_reconcile_total[5m]))", "{{controller}} {{result}}"),),
+                (
+                    (
+                        "sum by (controller, result) (rate(informer_reconcile_total[5m]))",
+                        "{{controller}} {{result}}",
+                    ),
+                ),
                 unit="ops",
             ),
             Panel(
@@ -112,13 +146,28 @@ ROWS = (
                 "More workers reduce this, unless the reconciles block each other.",
                 "s",
             ),
-            Panel("Failing keys", (("informer_failing_keys", "{{controller}}"),), "Keys whose last reconcile raised an exception."),
-            Panel("Oldest failure", (("informer_oldest_failure_seconds", "{{controller}}"),), unit="s"),
-            Panel("Longest wait for the finalizer", (("informer_oldest_terminating_seconds", "{{controller}}"),), unit="s"),
+            Panel(
+                "Failing keys",
+                (("informer_failing_keys", "{{controller}}"),),
+                "Keys whose last reconcile raised an exception, or that have a failing part.",
+            ),
+            Panel(
+                "Oldest failure",
+                (("informer_oldest_failure_seconds", "{{controller}}"),),
+                unit="s",
+            ),
+            Panel(
+                "Longest wait for the finalizer",
+                (("informer_oldest_terminating_seconds", "{{controller}}"),),
+                unit="s",
+            ),
             Panel("Work queue depth", (("informer_queue_depth", "{{controller}}"),)),
             Panel(
                 "Workers",
-                (("informer_workers", "{{controller}} all"), ("informer_workers_active", "{{controller}} busy")),
+                (
+                    ("informer_workers", "{{controller}} all"),
+                    ("informer_workers_active", "{{controller}} busy"),
+                ),
             ),
             Panel(
                 "Longest running reconcile",
@@ -146,7 +195,7 @@ ROWS = (
                     ),
                 ),
                 "When nothing changes, all writes should be skipped as no-ops. Constant writes indicate a "
-"reconcile loop, or two controllers fighting over a field.",
+                "reconcile loop, or two controllers fighting over a field.",
                 "ops",
             ),
         ),
@@ -159,7 +208,11 @@ ROWS = (
                 (("sum by (state) (eviction_nodes)", "{{state}}"),),
                 "A failed drain has timed out or needs a person.",
             ),
-            Panel("Oldest running drain", (("max(eviction_oldest_drain_seconds)", ""),), unit="s"),
+            Panel(
+                "Oldest running drain",
+                (("max(eviction_oldest_drain_seconds)", ""),),
+                unit="s",
+            ),
             Panel(
                 "Drain timeouts in the last hour",
                 (("sum(increase(eviction_drain_timeouts_total[1h]))", ""),),
@@ -172,12 +225,29 @@ ROWS = (
                 kind="stat",
             ),
             Panel(
-                "Longest blocked eviction", (("max(max_over_time(eviction_oldest_block_seconds[5m]))", ""),), unit="s", kind="stat"
+                "Longest blocked eviction",
+                (("max(max_over_time(eviction_oldest_block_seconds[5m]))", ""),),
+                unit="s",
+                kind="stat",
             ),
-            Panel("Eviction requests", (("sum by (result) (rate(eviction_attempts_total[5m]))", "{{result}}"),), unit="ops"),
+            Panel(
+                "Eviction requests",
+                (
+                    (
+                        "sum by (result) (rate(eviction_attempts_total[5m]))",
+                        "{{result}}",
+                    ),
+                ),
+                unit="ops",
+            ),
             Panel(
                 "Throttled attempts",
-                (("sum by (reason) (rate(eviction_throttled_total[5m]))", "{{reason}}"),),
+                (
+                    (
+                        "sum by (reason) (rate(eviction_throttled_total[5m]))",
+                        "{{reason}}",
+                    ),
+                ),
                 "Attempts that the throttle skipped without sending a request.",
                 "ops",
             ),
@@ -213,7 +283,14 @@ def dashboard() -> dict[str, Any]:
     y = 0
     for row in ROWS:
         panels.append(
-            _place({"type": "row", "title": row.title, "collapsed": False, "panels": []}, panels, 0, y, COLUMNS, 1)
+            _place(
+                {"type": "row", "title": row.title, "collapsed": False, "panels": []},
+                panels,
+                0,
+                y,
+                COLUMNS,
+                1,
+            )
         )
         y += 1
         for number, panel in enumerate(row.panels):
@@ -236,13 +313,20 @@ def dashboard() -> dict[str, Any]:
     }
 
 
-def _place(panel: dict[str, Any], before: list[dict[str, Any]], x: int, y: int, w: int, h: int) -> dict[str, Any]:
+def _place(
+    panel: dict[str, Any], before: list[dict[str, Any]], x: int, y: int, w: int, h: int
+) -> dict[str, Any]:
     return {"id": len(before) + 1, "gridPos": {"x": x, "y": y, "w": w, "h": h}, **panel}
 
 
 def _panel(panel: Panel) -> dict[str, Any]:
     targets = [
-        {"refId": chr(ord("A") + number), "datasource": SOURCE, "expr": expr, "legendFormat": legend}
+        {
+            "refId": chr(ord("A") + number),
+            "datasource": SOURCE,
+            "expr": expr,
+            "legendFormat": legend,
+        }
         for number, (expr, legend) in enumerate(panel.queries)
     ]
     return {
@@ -256,7 +340,13 @@ def _panel(panel: Panel) -> dict[str, Any]:
     }
 
 
-_DATASOURCE = {"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus", "current": {}}
+_DATASOURCE = {
+    "name": "datasource",
+    "label": "Data source",
+    "type": "datasource",
+    "query": "prometheus",
+    "current": {},
+}
 _RESOURCE = {
     "name": "resource",
     "label": "Resource",
@@ -272,4 +362,6 @@ _RESOURCE = {
 
 
 if __name__ == "__main__":
-    Path(__file__).with_suffix(".json").write_text(json.dumps(dashboard(), indent=2) + "\n")
+    Path(__file__).with_suffix(".json").write_text(
+        json.dumps(dashboard(), indent=2) + "\n"
+    )

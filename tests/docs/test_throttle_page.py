@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from prometheus_client import CollectorRegistry
 
 from eviction import Deadline, EvictionThrottle, PassResults, Refusal, RefusalKind, Requeue, evict_node
 from informer import InformerFactory, checks
@@ -161,6 +162,7 @@ class GuideDrain:
     def __init__(self, server):
         self.server, self.now, self.attempts, self.opens_at = server, 0.0, [], math.inf
         self.evictions = FakeEvictions(server)
+        self.registry = CollectorRegistry()
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
         for node in ("blocked", "free"):
             server.create(NODES, {"metadata": {"name": node}, "spec": {}})
@@ -184,7 +186,7 @@ class GuideDrain:
 
         names = program("throttle", "drain")
         original, clock = names["evict"], lambda: self.now
-        names |= {"evict": evict, "time": self}
+        names |= {"evict": evict, "time": self, "REGISTRY": self.registry}
         names |= {cls.__name__: partial(cls, clock=clock) for cls in (EvictionThrottle, PassResults)}
         names["Deadline"] = SimpleNamespace(
             since=lambda start, limit: Deadline.since(start, limit, now=start, clock=clock)
@@ -212,9 +214,11 @@ def test_guide_drains_with_or_without_a_timeout(guide, timeout, caplog):
 
 
 @needs_official
-def test_guide_returns_a_late_node_on_time(guide):
-    """When a PDB blocks a node beyond the timeout, `drain` should return that node as soon as time is up."""
+def test_guide_returns_a_late_node_on_time(guide, caplog):
+    """When a PDB blocks a node beyond the timeout, `drain` should return, log and count that node as soon as time is up."""
     assert (guide.run(42.5), guide.now) == ({"blocked"}, pytest.approx(42.5))
+    assert re.fullmatch("blocked: 1 pod not evicted: .*; time is up", caplog.messages[-1])
+    assert guide.registry.get_sample_value("eviction_drain_timeouts_total") == 1
 
 
 @needs_official

@@ -77,7 +77,9 @@ async def test_node_that_cannot_be_cordoned_holds_up_no_other(server, fault):
             for seconds in (2, 18):
                 await asyncio.sleep(seconds)
                 assert evicted_nodes(server) == {*BATCH} - {"n1"}
-    assert sum(request.method == "PATCH" and request.name == "n1" for request in server.requests) <= 13  # once a pass
+    assert (
+        sum(request.method == "PATCH" and request.name == "n1" for request in server.requests) <= 4
+    )  # after 0, 2, 6 and 14 s
 
 
 async def test_undone_edit_does_not_pause_the_other_drains(server):
@@ -228,7 +230,7 @@ async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
         async with running(operator):
             await asyncio.sleep(10)
             assert evicted_nodes(server) == {*BATCH} - {"n0"}
-            assert "n0: ApiError: 403" in caplog.text
+            assert "n0 failed: ApiError: 403" in caplog.text
             server.faults.clear()
             await asyncio.sleep(10)
     assert state_of(server, "n0") == "Drained"

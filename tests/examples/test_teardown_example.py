@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import runpy
 import signal
 import sys
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -67,7 +68,7 @@ async def test_start_of_the_drain_survives_a_restart_and_a_second_cordon(caplog:
             async with running(example("teardown").run(api, "default", set(), now)):
                 await asyncio.sleep(55)
             assert server.get(NODES, "blue")["spec"]["unschedulable"]
-            assert ("blue: timed out with 1 pods" in caplog.messages) == has_timed_out
+            assert bool(re.search("blue: .*time is up", caplog.text)) == has_timed_out
 
 
 async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptureFixture) -> None:
@@ -85,14 +86,15 @@ async def test_blocked_and_timed_out_nodes_are_reported(caplog: pytest.LogCaptur
         attempts = [request.name for request in server.requests if request.subresource == "eviction"]
     assert (attempts, evictions.evicted) == (["blocked"] * 3, [])
     assert sum("strict" in message for message in caplog.messages) == 1
-    assert "late: timed out with 1 pods" in caplog.messages
+    assert "late: time is up" in caplog.messages
 
 
 async def test_timeout_is_logged_once_for_each_node(caplog: pytest.LogCaptureFixture) -> None:
     """When two drains time out, it should log each node once, and again only if an extended timeout expires too."""
 
     def logged() -> list[int]:
-        return [caplog.messages.count(f"{name}: timed out with 1 pods") for name in ("blue", "green")]
+        late = [message.partition(":")[0] for message in caplog.messages if message.endswith("time is up")]
+        return [late.count(name) for name in ("blue", "green")]
 
     async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
         FakeEvictions(server)
@@ -105,6 +107,21 @@ async def test_timeout_is_logged_once_for_each_node(caplog: pytest.LogCaptureFix
             server.patch(NODEPOOLS, "blue", {"spec": {"nodeDrainTimeout": "90s"}}, namespace="default")
             await asyncio.sleep(60)
             assert logged() == [2, 1]
+
+
+async def test_drained_node_does_not_time_out(caplog: pytest.LogCaptureFixture) -> None:
+    """When a node was drained before its deadline, it should log no timeout, and return to idle passes afterwards."""
+    program = example("teardown")
+    program.one_pass = AsyncMock(wraps=program.one_pass)
+    async with FakeApiServer([NODEPOOLS, NODES, PODS]) as server, server.api_client() as api:
+        evictions = FakeEvictions(server)
+        add_pool(server, "blue", "20s")
+        async with running(program.run(api, "default", set(), now)):
+            await asyncio.sleep(25)
+            program.one_pass.reset_mock()
+            await asyncio.sleep(100)
+    assert (evictions.evicted, program.one_pass.call_count) == (["default/blue"], 10)
+    assert "time is up" not in caplog.text
 
 
 async def test_negative_timeout_affects_only_its_own_node(caplog: pytest.LogCaptureFixture) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from informer import InformerOptions
+from informer import InformerOptions, Resource
 from informer.controller import Context, Manager, Requeue
 from tests.examples.test_examples import drained_condition, example, running
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
@@ -22,6 +22,10 @@ from tests.real.test_drain_real import account
 MAY_SET_CONDITIONS = {"apiGroups": [""], "resources": ["nodes/status"], "verbs": ["patch"]}
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
+
+
+def may_accept(resource: Resource) -> dict[str, Any]:
+    return {"apiGroups": [resource.group], "resources": [f"{resource.plural}/status"], "verbs": ["patch"]}
 
 
 async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
@@ -41,7 +45,7 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     for name in ("blocked", "hurried"):
         await pool.budget(name, 0)
     may_report = {"apiGroups": [""], "resources": ["events"], "verbs": ["create", "patch"]}
-    api = await account(core, may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, may_report)
+    api = await account(core, may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, may_accept(resource), may_report)
     passes: list[datetime] = []  # when each pass began
     sent: list[tuple[datetime, str, Any]] = []  # when each write began, its path and its body
     call_api = api.call_api
@@ -127,7 +131,8 @@ async def test_maintenance_survives_several_faults(core: Cluster, caplog: pytest
     protected_pods = set(await pool.pods(blocked))
 
     async def operate(without: str = "") -> None:
-        api = await account(core, may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, without=without)
+        rules = may_read(resource), may_read(NODES), MAY_SET_CONDITIONS, may_accept(resource)
+        api = await account(core, *rules, without=without)
         options = InformerOptions(registry=CollectorRegistry())
         manager = Manager("test", leader_election=False, api=api, port=None, handle_signals=False, options=options)
         await program.run(manager, resource)
@@ -138,6 +143,10 @@ async def test_maintenance_survives_several_faults(core: Cluster, caplog: pytest
             return tuple(drained_condition(node).get("reason") for node in nodes) == expected
 
         await wait_until(reached)
+
+    async def accepted_becomes(status: str) -> None:
+        wait = [f"--for=condition=Accepted={status}", f"--timeout={GIVE_UP_SECONDS}s"]
+        await core.kubectl("wait", f"--namespace={pool.namespace}", f"{resource.plural}.{resource.group}/blue", *wait)
 
     async def is_released() -> bool:
         nodes = [await core.get(NODES, name) for name in (blocked, cordoned)]
@@ -159,12 +168,14 @@ async def test_maintenance_survives_several_faults(core: Cluster, caplog: pytest
     await pool.allow("db", 1)
     async with running(operate()):
         await logs("spec.drainTimeout")
+        await accepted_becomes("False")
         await asyncio.sleep(3)  # for a pass
         assert (await pool.cordoned(blocked), set(await pool.pods(blocked))) == (True, protected_pods)
         await core.patch(resource, "blue", {"spec": spec}, namespace=pool.namespace)
         wait = ["--for=condition=Drained", f"--timeout={GIVE_UP_SECONDS}s"]
         await core.kubectl("wait", "node", f"--selector={pool.namespace}.test/pool=blue", *wait)
         assert await pool.pods(blocked, cordoned) == {}
+        await accepted_becomes("True")
         await core.request("DELETE", resource.path(pool.namespace, "blue"))
         await states_become("NotRequested", "NotRequested")
         await wait_until(is_released)
