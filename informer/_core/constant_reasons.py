@@ -31,6 +31,11 @@ def is_declared_safe(reason: str) -> bool:
     return reason in _OF_PROGRAM
 
 
+def is_of_library(reason: str) -> bool:
+    """Return whether a reason equals one that was declared with `constant`."""
+    return reason in _OF_LIBRARY
+
+
 def is_constant(reason: str) -> bool:
     """Return whether a reason equals one that was declared with `constant` or with `safe_reason`."""
     return reason in _OF_LIBRARY or reason in _OF_PROGRAM

@@ -20,6 +20,7 @@ from string import ascii_lowercase, ascii_uppercase
 from urllib.parse import quote, quote_plus
 
 from informer._core.quoting import MASK, may_quote, random_words
+from informer._core.search_budget import Budget
 
 MIN_CHARACTERS = 4  # a shorter string would match a part of almost any reason
 MIN_PHRASE_CHARACTERS = 10  # a shorter phrase, such as "the port", is a coincidence
@@ -50,12 +51,17 @@ class HiddenStrings:
 
     Args:
         texts: The hidden strings.
+        budget: Pays for the constructor and for `mask`. Both raise `OverBudgetError` once it is spent.
         shown: Words that are never masked, because the object also has them as keys or as values that may be quoted.
     """
 
-    def __init__(self, texts: Iterable[str], shown: Container[str] = ()) -> None:
+    def __init__(self, texts: Iterable[str], budget: Budget, shown: Container[str] = ()) -> None:
+        self._budget = budget
         self._shown = shown
-        spellings = {spelling.lower() for text in texts if text not in shown for spelling in spellings_of(text)}
+        hidden = [text for text in texts if text not in shown]
+        budget.spend(steps=sum(map(steps_to_spell, hidden)))
+        spellings = {spelling.lower() for text in hidden for spelling in spellings_of(text)}
+        budget.spend(steps=sum(spelling.count(r"\n") for spelling in spellings) // 4)
         lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
         self._wholes = spellings | lines
         self._all = "\n".join(spellings)
@@ -67,9 +73,12 @@ class HiddenStrings:
         return "".join(parts)
 
     def _mask_part(self, text: str) -> str:
+        self._budget.spend(steps=len(text) // 2)
+        self._budget.spend_on_search(len(self._wholes), len(text))
         folded = text.lower()
         begun = [whole for whole in self._wholes if whole[:MIN_PHRASE_CHARACTERS] in folded and is_distinctive(whole)]
         for whole in sorted(begun, key=lambda whole: (-len(whole), whole)):
+            self._budget.spend(steps=2 + 3 * text.lower().count(whole[:MIN_PHRASE_CHARACTERS]))
             text = _mask_whole(text, whole)
         characters = [*text]
         for piece, (start, end) in pieces(text):
@@ -81,11 +90,13 @@ class HiddenStrings:
         if piece in self._shown:
             return False
         folded = piece.lower()
+        self._budget.spend_on_search(1, len(self._all))
         # A scheme is no secret, and a reason often names the one that it requires.
         if len(folded) < MIN_CHARACTERS or folded.endswith("://") or folded not in self._all:
             return False
         if folded.isalpha() and may_quote(piece):
             # `KeyError: 'port'` does not quote `--port=80`. An ordinary word counts only where a password would be.
+            self._budget.spend(steps=300, scanned=30 * len(self._all))  # compiling the pattern, and running it
             return re.search(rf"{_LOGIN_PREFIX}{folded}(?![a-z])|:{folded}@", self._all) is not None
         return True
 
@@ -114,6 +125,11 @@ def spellings_of(text: str) -> set[str]:
         forms |= {string, repr(string)[1:-1], json.dumps(string)[1:-1], repr(data)[2:-1]}
     # `excerpt` escapes as JSON does, except for quotes and backslashes.
     return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\") for form in forms}
+
+
+def steps_to_spell(text: str) -> int:
+    """Return what `spellings_of` costs."""
+    return 20 + len(text.encode(errors="replace")) // 12
 
 
 def without_word(text: str, word: str) -> str:

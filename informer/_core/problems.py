@@ -11,10 +11,11 @@ from typing import Final, Literal, LiteralString, get_args
 from attrs import evolve, field, frozen
 
 from informer._core.arguments import require_iterable, require_string
-from informer._core.constant_reasons import constant, declare_safe, is_constant, is_declared_safe
+from informer._core.constant_reasons import constant, declare_safe, is_declared_safe, is_of_library
 from informer._core.credential_patterns import mask_credentials, mask_url_tokens
 from informer._core.masking import HiddenStrings, without_word
 from informer._core.quoting import MASK, may_be_password, may_quote_key, placeholder, quote_json, stripped, unquoted
+from informer._core.search_budget import NOT_SEARCHED, Budget, OverBudgetError
 
 type Path = tuple[str | int, ...]
 type JsonType = Literal["string", "integer", "number", "boolean", "array", "object"]
@@ -49,6 +50,7 @@ MORE_PROBLEMS = constant("and more problems")
 
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
+_STEPS_FOR_VALUE = 1500
 
 
 def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
@@ -183,7 +185,7 @@ class Problem:
         require_string("the value of a Problem", self.value)
         shown, hidden = quote_json(self.value, self.path)
         if hidden:
-            object.__setattr__(self, "reason", HiddenStrings([hidden]).mask(self.reason))
+            object.__setattr__(self, "reason", _without_value(self.reason, hidden))
         elif not _rules_out_free_text(self) and may_be_password(shown):
             name = unquoted(shown)
             shown = placeholder(name)
@@ -217,10 +219,21 @@ def _rules_out_free_text(problem: Problem) -> bool:
     return any(words in problem.expected for words in FORMATS) or _NAMES_A_CHOICE.search(problem.reason) is not None
 
 
+def _without_value(reason: str, hidden: str) -> str:
+    """Mask what a reason repeats of the problem's hidden value."""
+    if is_of_library(reason):  # it quotes nothing, and a gap in it would reveal the value
+        return reason
+    # An object can have a hundred such values. Together, their budgets grow only with the size of the object.
+    budget = Budget(_STEPS_FOR_VALUE + len(hidden.encode(errors="replace")) // 3)
+    try:
+        return HiddenStrings([hidden], budget).mask(reason)
+    except OverBudgetError:
+        return NOT_SEARCHED
+
+
 def _without_name(text: str, name: str) -> str:
-    if is_constant(text) and not is_declared_safe(text):
-        return text  # a gap in a text of the library would reveal the name
-    return without_word(text, excerpt(stripped(name), _REASON_LIMIT))
+    """Mask the problem's value if it is hidden only because it could be a password."""
+    return text if is_of_library(text) else without_word(text, excerpt(stripped(name), _REASON_LIMIT))
 
 
 def as_secret(problem: Problem) -> Problem:

@@ -5,16 +5,19 @@ Judging every string of an object would cost many times as much as the rest of a
 1. `_traces` derives from a reason what the JSON must contain if the reason repeats one of its strings.
 2. `_scalars_with` descends only into those parts of the undecoded JSON that have such a trace. Usually none has.
 3. `_classified` divides what was found by whether it may be quoted. The rest is masked, except for `stored_copies`.
+
+Steps 2 and 3 spend from one `Budget`. If that runs out, each text that may quote the object is hidden as a whole.
 """
 
 from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from functools import lru_cache
+from copy import copy
+from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 from attrs import evolve
@@ -22,12 +25,22 @@ from attrs import evolve
 from informer._codec import fields
 from informer._core.constant_reasons import is_constant
 from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
-from informer._core.problems import Path, Problem
+from informer._core.problems import HIDDEN_KEY, QUOTES_A_SECRET, REFUSED_AS_A_WHOLE, SECRET_REASON, Path, Problem
 from informer._core.quoting import may_quote, may_quote_key, unquoted
+from informer._core.search_budget import NOT_SEARCHED, Budget, OverBudgetError
 from informer._degraded import stored_copies
+from informer._degraded.stored_copies import Validate
 
 # These copy the rest of the object, and would make each of its values a part of a hidden string.
 _COPIES = frozenset({"managedFields", "kubectl.kubernetes.io/last-applied-configuration"})
+_QUOTE_NOTHING = frozenset({"", HIDDEN_KEY, NOT_SEARCHED, QUOTES_A_SECRET, REFUSED_AS_A_WHOLE, SECRET_REASON})
+_IF_NOT_SEARCHED = {"reason": NOT_SEARCHED, "expected": "", "no_command": "use kubectl edit"}
+_OVER_BUDGET = (
+    b"there is too much to search"  # a part of `NOT_SEARCHED`, because an operator may truncate what it stores
+)
+_STEPS = 600_000  # enough for a word that occurs in each of 20,000 items
+_STEPS_FOR_STATUS = 10_000  # they can only save one validation
+_STEPS_WITHOUT_STATUS = 1_000_000  # for that validation, which is enough for 1 MB in 30,000 nested objects
 _MAX_DEPTH = 32  # each level reads its JSON again
 # Letters and digits, which JSON and a repr spell alike. The other alternatives skip an escape.
 _WORD = re.compile(r"\\u[0-9a-f]{4}|\\x[0-9a-f]{2}|\\[nrt]|%[0-9A-F]{2}|([A-Za-z0-9]+)")
@@ -38,7 +51,7 @@ def without_other_fields(
     problems: Sequence[Problem],
     raw: bytes,
     harmless: AbstractSet[Problem],
-    validate: Callable[[bytes], Iterable[Problem]],
+    validate: Validate,
 ) -> Sequence[Problem]:
     """Mask what the problems repeat of those strings and keys in the object `raw` that may not be quoted.
 
@@ -50,17 +63,66 @@ def without_other_fields(
     """
     suspects = [problem for problem in problems if problem not in harmless]
     traces = {trace for one in suspects for text in _texts(one).values() for trace in _traces(text, one.value)}
-    found = [*_scalars_with(traces, raw, ())] if traces else []
-    if not found:
+    if not traces:
         return problems
+    try:
+        searched = _without_unquoted_status(raw, traces, suspects, validate)
+        masked = _search(suspects, problems, traces, searched, validate)
+    except OverBudgetError:
+        masked = {problem: _not_searched(problem) for problem in suspects}
+    return [masked.get(problem, problem) for problem in problems] if masked else problems
+
+
+def _without_unquoted_status(
+    raw: bytes, traces: Collection[bytes], suspects: Sequence[Problem], validate: Validate
+) -> bytes:
+    """Empty the status if it has a trace, and the problems are the same without it.
+
+    Operators store reasons there. Those then use up neither the budget nor the trials, and the next reasons are the same.
+    """
+    status = fields.value_at(raw, ("status",))
+    if status is None:
+        return raw
+    with suppress(OverBudgetError):  # then the status is assumed to have a trace
+        if _OVER_BUDGET not in status and not _traces_in(status, traces, Budget(_STEPS_FOR_STATUS)):
+            return raw
+    emptied = fields.replaced(raw, ("status",), b"{}")
+    is_affordable = stored_copies.steps_to_validate(emptied) <= _STEPS_WITHOUT_STATUS
+    return emptied if is_affordable and stored_copies.still_has(suspects, emptied, validate) else raw
+
+
+def _search(
+    suspects: Sequence[Problem], problems: Sequence[Problem], traces: Collection[bytes], raw: bytes, validate: Validate
+) -> dict[Problem, Problem]:
+    """Return the masked form of each suspect, or nothing if the object has no trace of them.
+
+    Raises:
+        OverBudgetError: The search needs more than one budget, or the object records that an earlier search did.
+    """
+    # Stored reasons may be what exceeded the budget. If they came back now, the operator would write for ever.
+    if _OVER_BUDGET in raw:
+        raise OverBudgetError
+    budget = Budget(_STEPS)
+    found = [*_scalars_with(traces, raw, (), budget)]
+    if not found:
+        return {}
     shown, hidden, doubtful = _classified(found, problems)
-    masked = _masked(suspects, hidden.union(one.text for one in doubtful.values()), shown)
+    masked = _masked(suspects, hidden.union(one.text for one in doubtful.values()), shown, budget)
     if doubtful:
-        certain = _masked(suspects, hidden, shown)
+        certain = _masked(suspects, hidden, shown, budget)
         if in_doubt := [one for one in suspects if _texts(masked[one]) != _texts(certain[one])]:
-            quoted = doubtful.keys() - stored_copies.not_quoted(doubtful, in_doubt, raw, validate)
-            masked = _masked(suspects, hidden.union(doubtful[literal].text for literal in quoted), shown)
-    return [masked.get(problem, problem) for problem in problems]
+            trials = stored_copies.Trials(doubtful, raw, validate, budget, problem_count=len(problems))
+            quoted = doubtful.keys() - trials.not_quoted_by(in_doubt)
+            masked = _masked(suspects, hidden.union(doubtful[literal].text for literal in quoted), shown, budget)
+    return masked
+
+
+def _not_searched(problem: Problem) -> Problem:
+    """Return a problem without the texts that may quote the object. If it had no fix command, it still has none."""
+    replaced = copy(problem)  # `evolve` would hide an enum's value that only the old reason showed to be no password
+    for name in _texts(problem):
+        object.__setattr__(replaced, name, _IF_NOT_SEARCHED[name])
+    return replaced
 
 
 def _texts(problem: Problem) -> dict[str, str]:
@@ -70,7 +132,7 @@ def _texts(problem: Problem) -> dict[str, str]:
         del texts["reason"]
     if problem.expected_is_constant:
         del texts["expected"]
-    return {name: text for name, text in texts.items() if text}
+    return {name: text for name, text in texts.items() if text not in _QUOTE_NOTHING}
 
 
 @lru_cache(256)  # many objects have the same fault
@@ -104,31 +166,40 @@ def _in_base64(text: bytes) -> Iterator[bytes]:
             yield base64.b64encode(part)
 
 
-def _scalars_with(traces: Iterable[bytes], raw: bytes, path: Path) -> Iterator[tuple[Path, bytes]]:
+def _scalars_with(traces: Collection[bytes], raw: bytes, path: Path, budget: Budget) -> Iterator[tuple[Path, bytes]]:
     """Yield the path and the JSON of each scalar that has a trace, and of the keys that have one, with empty JSON."""
-    folded = raw.lower()
-    traces = [trace for trace in traces if trace in folded and not _is_only_in_names(trace, folded)]
+    traces = _traces_in(raw, traces, budget)
     if not traces:
         return
-    members: Iterable[tuple[str | int, bytes]] | None = None
+    budget.spend(steps=5, scanned=5 * len(raw))  # for splitting it, or for classifying it
+    members: Mapping[str, bytes] | Sequence[bytes] | None = None
     if raw.startswith((b"{", b"[")) and len(path) < _MAX_DEPTH:
         with suppress(ValueError):
-            members = fields.object_members(raw).items() if raw[:1] == b"{" else enumerate(fields.list_elements(raw))
+            members = fields.object_members(raw) if raw[:1] == b"{" else fields.list_elements(raw)
     if members is None:  # JSON that is not split counts as one string, and is therefore hidden
         yield path, raw
         return
-    for step, member in members:
+    budget.spend(steps=2 * len(members))
+    for step, member in members.items() if isinstance(members, Mapping) else enumerate(members):
         if step in _COPIES:
             continue
         if isinstance(step, str):
             yield (*path, step), b""
-        yield from _scalars_with(traces, member, (*path, step))
+        yield from _scalars_with(traces, member, (*path, step), budget)
 
 
-def _is_only_in_names(trace: bytes, folded: bytes) -> bool:
+def _traces_in(raw: bytes, traces: Collection[bytes], budget: Budget) -> list[bytes]:
+    budget.spend_on_search(len(traces), len(raw))
+    folded = raw.lower()
+    return [trace for trace in traces if trace in folded and not _is_only_in_names(trace, folded, budget)]
+
+
+def _is_only_in_names(trace: bytes, folded: bytes, budget: Budget) -> bool:
     """Return whether a word occurs only as the name of a field, as `name` may in each item of a long list."""
+    count = folded.count(trace)
+    budget.spend(steps=1 + count // 5, scanned=2 * len(folded))
     if trace.isalpha():
-        return folded.count(trace) == folded.count(b'"%b":' % trace)
+        return count == folded.count(b'"%b":' % trace)
     return trace.startswith(b'"') and all(map(_REST_OF_KEY.match, folded.split(trace)[1:]))
 
 
@@ -159,9 +230,11 @@ def _classified(found: Iterable[tuple[Path, bytes]], problems: Sequence[Problem]
     return strings
 
 
-def _masked(problems: Sequence[Problem], hidden: Collection[str], shown: Container[str]) -> dict[Problem, Problem]:
+def _masked(
+    problems: Sequence[Problem], hidden: Collection[str], shown: Container[str], budget: Budget
+) -> dict[Problem, Problem]:
     """Return the masked form of each problem."""
-    mask: Callable[[str], str] = HiddenStrings(hidden, shown).mask if hidden else str
+    mask: Callable[[str], str] = cache(HiddenStrings(hidden, budget, shown).mask) if hidden else str
 
     def masked(problem: Problem) -> Problem:
         changes: dict[str, Any] = {name: new for name, old in _texts(problem).items() if (new := mask(old)) != old}

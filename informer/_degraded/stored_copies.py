@@ -9,14 +9,18 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 from informer._core.problems import Path, Problem
-from informer._core.quoting import is_secret_field, may_quote, may_quote_key
+from informer._core.quoting import MASK, is_secret_field, may_quote, may_quote_key
+from informer._core.search_budget import Budget, OverBudgetError
+
+type Validate = Callable[[bytes], Iterable[Problem]]
 
 _MAX_TRIALS = 20  # enough to find one string among hundreds
+_STEPS_PER_PROBLEM = 250
 _STRING = re.compile(rb'("(?:[^"\\]++|\\.)*+")')
 
 
@@ -33,41 +37,80 @@ def may_be_copy(path: Path) -> bool:
     return is_in_metadata or path[:1] == ("status",) or path[-1:] == ("description",)
 
 
-def not_quoted(
-    candidates: Mapping[bytes, Candidate],
-    problems: Iterable[Problem],
-    raw: bytes,
-    validate: Callable[[bytes], Iterable[Problem]],
-) -> set[bytes]:
-    """Return the JSON of the strings that are not quoted. A number, or a string that no trial has cleared, is left out.
+class Trials:
+    """Validates copies of one object in which some strings are changed.
 
     Args:
         candidates: The strings in question, by their JSON.
-        problems: The problems that seem to repeat them.
         raw: The JSON of the object.
         validate: Returns the problems of a changed copy of the object.
+        budget: Pays for the constructor and for each trial.
+        problem_count: How many problems the object has. Each trial builds them again.
     """
-    parts = _STRING.split(raw)
-    literals = candidates.keys() & parts[1::2]
-    changed = {literal: json.dumps(_stand_in(*candidates[literal])).encode() for literal in literals}
-    wordings = _wordings(problems)
-    # A copy usually has more of a reason's words than a quoted string has, and gets its trial first.
-    words = {word for wording in wordings for text in wording for word in text.split()}
-    groups = [sorted(literals, key=lambda one: (-len(words.intersection(candidates[one].text.split())), one))]
-    cleared: set[bytes] = set()
-    for _ in range(_MAX_TRIALS):
-        if not groups:
-            break
-        group = groups.pop()
-        tried = cleared.union(group)
-        found: Iterable[Problem] = ()
-        with suppress(SystemExit):  # argparse exits if it cannot parse a stand-in
-            found = validate(b"".join([changed[part] if part in tried else part for part in parts]))
-        if wordings <= _wordings(found):
-            cleared = tried
-        elif half := len(group) // 2:
-            groups += (group[half:], group[:half])
-    return cleared
+
+    def __init__(
+        self,
+        candidates: Mapping[bytes, Candidate],
+        raw: bytes,
+        validate: Validate,
+        budget: Budget,
+        *,
+        problem_count: int,
+    ) -> None:
+        self._validate = validate
+        self._budget = budget
+        self._steps_per_trial = steps_to_validate(raw) + _STEPS_PER_PROBLEM * problem_count
+        budget.spend(steps=sum(map(steps_to_validate, candidates)), scanned=50 * len(raw))
+        self._parts = _STRING.split(raw)
+        self._texts = {literal: candidates[literal].text for literal in candidates.keys() & self._parts[1::2]}
+        self._stand_ins = {literal: json.dumps(_stand_in(*candidates[literal])).encode() for literal in self._texts}
+        self._cleared: set[bytes] = set()
+
+    def not_quoted_by(self, problems: Collection[Problem]) -> set[bytes]:
+        """Return the JSON of the strings that are not quoted. A number, or a string that no trial has cleared, is left out.
+
+        Raises:
+            OverBudgetError: The budget is spent, or the trials do not suffice for the strings that look like copies.
+        """
+        self._budget.spend_on_search(len(problems), sum(map(len, self._texts)))
+        signs = {MASK, *(problem.reason for problem in problems)}
+        likely = {literal for literal, text in self._texts.items() if any(sign in text for sign in signs)}
+        # These have trials of their own, so that storing a reason leaves as many trials to the other strings as before.
+        if not self._bisect(likely, problems):
+            raise OverBudgetError
+        self._bisect(self._texts.keys() - likely, problems)
+        return self._cleared
+
+    def _bisect(self, literals: Collection[bytes], problems: Collection[Problem]) -> bool:
+        """Clear the strings that the problems do not quote, and return whether the trials have sufficed."""
+        # A copy usually has more of a reason's words than a quoted string has, and gets its trial first.
+        words = {word for wording in _wordings(problems) for text in wording for word in text.split()}
+        ranked = sorted(literals, key=lambda one: (-len(words.intersection(self._texts[one].split())), one))
+        groups = [ranked] if ranked else []
+        for _ in range(_MAX_TRIALS):
+            if not groups:
+                break
+            group = groups.pop()
+            self._budget.spend(steps=self._steps_per_trial)
+            tried = self._cleared.union(group)
+            changed = b"".join([self._stand_ins[part] if part in tried else part for part in self._parts])
+            if still_has(problems, changed, self._validate):
+                self._cleared = tried
+            elif half := len(group) // 2:
+                groups += (group[half:], group[:half])
+        return not groups
+
+
+def still_has(problems: Iterable[Problem], changed: bytes, validate: Validate) -> bool:
+    """Return whether a changed copy of an object has these problems too, word for word."""
+    with suppress(SystemExit):  # argparse exits if it cannot parse a stand-in
+        return _wordings(problems) <= _wordings(validate(changed))
+    return False
+
+
+def steps_to_validate(raw: bytes) -> int:
+    """Estimate the work of decoding and checking some JSON, from its size and its numbers of values and containers."""
+    return len(raw) // 5 + 4 * raw.count(b",") + 15 * (raw.count(b"{") + raw.count(b"["))
 
 
 def _wordings(problems: Iterable[Problem]) -> set[tuple[str, ...]]:

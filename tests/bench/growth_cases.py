@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import zlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack
 from dataclasses import dataclass
 from typing import Any
@@ -23,6 +23,7 @@ from informer import (
     ItemTooLargeError,
     KubeObject,
     ListOptions,
+    Problem,
     Quarantine,
     SharedInformer,
     checks,
@@ -169,6 +170,52 @@ async def invalid_items_with_pydantic(size: int, meter: Meter) -> None:
 async def invalid_items_with_pydantic_model(size: int, meter: Meter) -> None:
     """Validate the same object with its CRD's schema, and with a pydantic class as the model."""
     await _validate_items(size, meter, Reader(_pydantic_widget(), WIDGETS))
+
+
+def long_names(count: int) -> list[str]:
+    """Return names of 350 characters that have no word in common."""
+    return ["-".join(f"w{number:03}{word:02}" for word in range(50)) for number in range(count)]
+
+
+def dangling_backends(obj: KubeObject) -> Iterator[Problem]:
+    spec = obj["spec"]
+    for index, route in enumerate(spec["routes"]):
+        if route["backend"] not in spec["backends"]:
+            yield Problem(("spec", "routes", index), "", f"there is no backend {route['backend']!r}")
+
+
+def _quoted_configs(obj: KubeObject) -> Iterator[Problem]:
+    for index, config in enumerate(obj["spec"]["configs"]):
+        yield Problem(("spec", "configs", index), json.dumps(config), f"cannot use {config[:380]}")
+
+
+async def _mask_reasons(meter: Meter, check: Callable[[KubeObject], Iterator[Problem]], **spec: object) -> None:
+    obj, validator = with_spec(spec), Validator([check], None)
+    with meter:
+        assert validator(obj)[1]
+
+
+async def long_reasons_beside_routes(size: int, meter: Meter) -> None:
+    """Mask 100 reasons of many words in an object that also has many valid routes."""
+    routes = [{"backend": name} for name in (*long_names(100), *["web"] * size)]
+    await _mask_reasons(meter, dangling_backends, backends=["web"], routes=routes)
+
+
+async def reason_like_each_route(size: int, meter: Meter) -> None:
+    """Mask one reason that shares a word with each of many valid routes."""
+    routes = [{"backend": "backend-1"}] * size + [{"backend": "backend-2"}]
+    await _mask_reasons(meter, dangling_backends, backends=["backend-1"], routes=routes)
+
+
+async def reasons_like_each_line(size: int, meter: Meter) -> None:
+    """Mask 100 reasons, each of which begins like every line of its hidden value."""
+    config = "".join(f"aaaaaaaaaa{number}\n" for number in range(size))
+    await _mask_reasons(meter, _quoted_configs, configs=[f"{number}{config}" for number in range(100)])
+
+
+async def reason_beside_login_prefixes(size: int, meter: Meter) -> None:
+    """Mask a reason whose quoted words could follow `pwd` at every third character of its hidden value."""
+    await _mask_reasons(meter, _quoted_configs, configs=["'abcde' 'bcdef' " + "pwd" * size])
 
 
 async def _sync_widgets(size: int, meter: Meter, timeout: str) -> int:  # noqa: ASYNC109 - a field of the objects

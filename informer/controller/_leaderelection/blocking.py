@@ -10,7 +10,11 @@ import traceback
 from pathlib import PurePath
 from types import FrameType
 
+from informer._core.problems import excerpt
+from informer._degraded.validator import Validator
+
 _ANY_ARGUMENTS = inspect.CO_VARARGS | inspect.CO_VARKEYWORDS  # `*args, **kwargs`
+_KEY_CHARACTERS = 317  # a namespace, a slash and a name
 _OUR_PACKAGES = frozenset({"informer", "eviction"})
 # The packages that this library calls while it decodes or checks an object. They may call the program in turn.
 _INTERMEDIARIES = sys.stdlib_module_names | {
@@ -74,6 +78,8 @@ class BlockedLoop:
         if frame := _frame_to_blame(top):
             code = frame.f_code
             self._culprit += f", in {code.co_name} ({PurePath(code.co_filename).name}:{frame.f_lineno})"
+        if key := _key_being_validated(top):
+            self._culprit += f", while it validated the object {key}, which checks.known_bad can skip"
 
     def describe(self) -> str:
         """Describe the longest delay as a clause for an error message, or return an empty string if it was
@@ -84,6 +90,17 @@ class BlockedLoop:
         if self._culprit:
             return f"the event loop was blocked for about {self._seconds:.0f} s{self._culprit}"
         return f"the event loop was blocked, or the process paused, for about {self._seconds:.0f} s"
+
+
+def _key_being_validated(top: FrameType) -> str:
+    """Return the key of the object that a thread is validating, if any.
+
+    The key is read from the stack, so that the validation of all other objects has nothing to record.
+    """
+    for frame, _ in traceback.walk_stack(top):
+        if frame.f_code is Validator.__call__.__code__:
+            return excerpt(getattr(frame.f_locals.get("obj"), "key", ""), _KEY_CHARACTERS)
+    return ""
 
 
 def _frame_to_blame(top: FrameType) -> FrameType | None:

@@ -83,7 +83,9 @@ def block(blocked):
 
 @pytest.mark.parametrize("role", ["check", "decode", "index", "handler"])
 async def test_blocking_callback_is_named(blocked, block, role):
-    """When a plain function of the program blocks an informer, it should be named, and not its decorator or driver."""
+    """When a plain function of the program blocks an informer, it should be named, and not its decorator or driver.
+    So should the object, if it was being validated.
+    """
 
     @Summary("callback", "Its duration.", registry=None).time()
     def callback(_obj):
@@ -101,6 +103,8 @@ async def test_blocking_callback_is_named(blocked, block, role):
         server.create(WEBSITES, website())
         await asyncio.sleep(30)
     assert ", in callback (test_blocking.py:" in blocked.describe()
+    names_object = blocked.describe().endswith("while it validated the object shop/a, which checks.known_bad can skip")
+    assert names_object == (role in {"check", "decode"})
 
 
 @pytest.mark.parametrize("library", ["dataclasses", "attrs", "msgspec", "pydantic"])
