@@ -26,6 +26,8 @@ type Decode = Callable[[bytes], object]
 
 _OUR_PACKAGE = __name__.partition(".")[0]
 _MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason
+_MAX_PYDANTIC_ERRORS = 1_000_000  # listing them takes 400 MB
+_TOO_MANY_ERRORS = "pydantic has found more than 1,000,000 errors, which are too many to locate"
 _MISSING = "required and missing"
 _ONLY_A_PART = "the path is relative to the part of the object that the decode function validates"
 
@@ -301,9 +303,12 @@ def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
 
 
 def pydantic_errors(error: Any) -> list[Any]:
-    """Return the entries of a `ValidationError`. pydantic cannot return only the first, but most of its time is for URLs."""
-    is_pydantic_2 = type(error).__module__.startswith("pydantic_core")
-    entries: list[Any] = error.errors(include_url=False) if is_pydantic_2 else error.errors()
+    """Return the entries of a `ValidationError`. pydantic cannot return only the first, and URLs would triple the time."""
+    if not type(error).__module__.startswith("pydantic_core"):
+        return [*error.errors()]
+    if error.error_count() > _MAX_PYDANTIC_ERRORS:
+        return [{"type": "too_many_errors", "loc": (), "msg": _TOO_MANY_ERRORS, "input": None}]
+    entries: list[Any] = error.errors(include_url=False)
     return entries
 
 
@@ -332,7 +337,7 @@ def _pydantic_problem(details: Any, values: fields.Values) -> Problem:
     if path and (last == "[key]" or kind == "extra_forbidden"):
         return Problem(path, _text(value), reason, no_command="its name is refused, not its value")
     if not _is_about_value(details, path, value):
-        return Problem((), "", f"{'.'.join(map(str, location))}: {reason}")
+        return Problem((), "", f"{'.'.join(map(str, location))}: {reason}" if location else reason)
 
     if kind in {"too_short", "too_long"}:
         type_name = "list" if value.startswith(b"[") else "dict"

@@ -11,6 +11,7 @@ A leaf type is declared once, with the `leaf_type` decorator. Every path that re
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -26,6 +27,9 @@ from informer._models.pydantic import types as pydantic_types
 from informer.checks._field_checks import FieldCheck
 
 _MAX_CACHED_BYTES = 64
+_MAX_CACHED_VALUES = 1024
+_PLAIN_STRING = re.compile(rb'"[\w.+-]*+"')
+_PLAIN_STRING_OR_NUMBER = re.compile(rb'"[\w.+-]*+"|-?[0-9][\w.+-]*+')
 
 
 class LeafValue(Protocol):
@@ -53,8 +57,10 @@ class LeafType:
         self.cls = cls
         self.check = check
         self.json_types = json_types
-        # Most objects repeat the same few values, and parsing one takes about 8 µs.
-        self._read_cached = lru_cache(256)(self._read)
+        self._is_plain = (_PLAIN_STRING_OR_NUMBER if "number" in json_types else _PLAIN_STRING).fullmatch
+        # Most objects repeat the same few values, and parsing one takes about 5 µs.
+        self._read_cached = lru_cache(_MAX_CACHED_VALUES)(self._read)
+        self._convert_cached = lru_cache(_MAX_CACHED_VALUES, typed=True)(self._convert)
 
     def read(self, raw: bytes) -> tuple[object, str | None]:
         """Return `(value, None)` for valid JSON, and otherwise `(None, reason)`."""
@@ -67,7 +73,24 @@ class LeafType:
             raise ValueError(reason)
         return value
 
+    def convert(self, value: object) -> tuple[object, str | None]:
+        """Like `read`, but for a value that pydantic has received."""
+        if type(value) is int or (type(value) is str and len(value) < _MAX_CACHED_BYTES):
+            return self._convert_cached(value)
+        return self._convert(value)
+
+    def _convert(self, value: object) -> tuple[object, str | None]:
+        try:
+            return self.cls._from_python(value), None
+        except ValueError as error:
+            return None, str(error)
+
     def _read(self, raw: bytes) -> tuple[object, str | None]:
+        if self._is_plain(raw):
+            try:
+                return self.cls.parse(raw.strip(b'"').decode()), None  # the rule would parse it a second time
+            except ValueError:
+                pass  # the rule has the reason
         reason = self.check.rule(raw)
         if reason:
             return None, reason
@@ -118,7 +141,8 @@ def leaf_type[LeafClass: type[LeafValue]](
             return None if value is None else str(value)
 
         read = cls._from_python
-        return pydantic_types.schema(cls, read=read, write=write, written_as="str_schema")
+        leaf = find(cls) or LeafType(cls, check, json_types)  # a subclass needs a cache of its own instances
+        return pydantic_types.schema(cls, convert=leaf.convert, write=write, written_as="str_schema")
 
     def declare(cls: LeafClass) -> LeafClass:
         _declared[cls] = LeafType(cls, check, json_types)

@@ -47,16 +47,16 @@ class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
-        return schema(cls, cls._from_python, msgspec.to_builtins, "dict_schema")
+        return schema(cls, cls._convert, msgspec.to_builtins, "dict_schema")
 
     @classmethod
-    def _from_python(cls, value: object) -> Self:
+    def _convert(cls, value: object) -> tuple[Self | None, str | None]:
         if isinstance(value, dict):
             value = {key: item for key, item in value.items() if item is not None}  # null counts as absent
         try:
-            return value if isinstance(value, cls) else msgspec.convert(value, cls)
+            return value if isinstance(value, cls) else msgspec.convert(value, cls), None
         except msgspec.ValidationError as error:
-            raise ValueError(str(error)) from None
+            return None, str(error)
 
     if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would stop reporting misspelled attributes
 

@@ -80,6 +80,8 @@ class Quantity(Decimal):
             ValueError: Kubernetes would reject the string.
         """
         text = str.strip(text)  # `str.strip` raises TypeError for a number
+        if text.isascii() and text.isdigit():  # four times as fast, for the densest lists
+            return cls._make(Decimal(text), "decimal")
         if problem := quantity_problem(text):
             raise ValueError(problem)
         digits, suffix = split_quantity(text)

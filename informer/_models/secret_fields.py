@@ -69,16 +69,20 @@ class SecretFields:
             return [as_secret(problem) if problem.value else problem for problem in problems]
 
     def _secrets(self, positions: Iterable[_Position], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
-        """Yield the path and value of each secret field in a JSON value. In a union, one class that says so is enough."""
-        if not isinstance(value, dict | list):
-            return
+        """Yield the path and value of each secret field in an object or list. In a union, one class that says so is enough."""
         readers = {reader for position in positions for reader in _readers(position)}
+        has_secret_extras = any(isinstance(reader, Node) and reader.has_secret_extras for reader in readers)
         for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            is_container = isinstance(inner, dict | list)
+            if isinstance(step, int) and not (is_container or has_secret_extras):
+                continue  # an item of a list is no field
             members = [member for reader in readers for member in _members(reader, step)]
             if any(is_secret for _, is_secret in members):
                 yield (*path, step), inner
-            elif below := {member for member, _ in members}.union(self.roots if self.at_any_depth else ()):
-                yield from self._secrets(below, inner, (*path, step))
+            elif is_container and inner:
+                below = {member for member, _ in members}.union(self.roots if self.at_any_depth else ())
+                if below:
+                    yield from self._secrets(below, inner, (*path, step))
 
 
 def of_decoder(error: Exception) -> SecretFields | None:

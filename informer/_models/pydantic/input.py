@@ -13,18 +13,19 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from typing import NamedTuple
+from itertools import islice
+from typing import Any, NamedTuple
 
 import msgspec
 from attrs import Factory, define
 from msgspec import Raw
 
-from informer._core.problems import Path, Problem
+from informer._core.problems import MAX_PROBLEMS, Path, Problem
 from informer._models.expected import object_problem
 from informer._models.fast_path import RAW_NULL
 from informer._models.pydantic.nodes import Node
 from informer._models.pydantic.precheck import Precheck
-from informer._models.shapes import MAX_PROBLEMS, split_array, split_object
+from informer._models.shapes import split_array, split_object
 from informer._models.spelling import missed_key
 
 MAX_SUSPECTS = 3 * MAX_PROBLEMS
@@ -65,6 +66,9 @@ class Normalizer:
     def normalize(self, node: Node, raw: Raw, path: Path) -> Raw:
         """Return the normalized JSON of one value. It is encoded again only if something in it has changed."""
         first_byte = bytes(memoryview(raw)[:1])
+        if first_byte == b"[" and node.item and not _has_rules_for_keys(node.item):
+            self._note_scalars(node.item, raw, path)
+            return raw
         if first_byte == b"[" and node.item:
             items = split_array(raw)
             new_items = [self.normalize(node.item, item, (*path, n)) for n, item in enumerate(items)]
@@ -79,14 +83,27 @@ class Normalizer:
         self._note_if_suspect(node, raw, path)
         return raw
 
+    def _note_scalars(self, node: Node, raw: Raw, path: Path) -> None:
+        """Note the suspects and invalid times in a list of scalars. It can have 750,000, so none gets a call of its own."""
+        if node.uncoerced_types and len(self.suspects) < MAX_SUSPECTS:
+            values = enumerate(_load(raw))
+            suspects = (((*path, n), value) for n, value in values if type(value) not in node.uncoerced_types)
+            self.suspects.update(islice(suspects, MAX_SUSPECTS - len(self.suspects)))
+        if node.time_rule:
+            for n, item in enumerate(split_array(raw)):
+                if len(self.invalid_times) > MAX_PROBLEMS:
+                    break
+                if bytes(item).startswith(b'"'):
+                    self._note_if_invalid_time(node, item, (*path, n))
+
     def _note_if_invalid_time(self, node: Node, raw: Raw, path: Path) -> None:
-        if node.time_rule is None or len(self.invalid_times) >= MAX_PROBLEMS:
+        if node.time_rule is None or len(self.invalid_times) > MAX_PROBLEMS:
             return
-        if reason := node.time_rule.rejects(json.loads(bytes(raw))):
+        if reason := node.time_rule.rejects(_load(raw)):
             self.invalid_times.append(node.expected.problem(bytes(raw), path, reason))
 
     def _note_if_invalid_key(self, node: Node, keys: Iterable[str], raw: Raw, path: Path) -> None:
-        if node.key_time_rule is None or len(self.invalid_times) >= MAX_PROBLEMS:
+        if node.key_time_rule is None or len(self.invalid_times) > MAX_PROBLEMS:
             return
         if reason := next(filter(None, map(node.key_time_rule.rejects, keys)), None):
             self.invalid_times.append(object_problem(bytes(raw), path, f"a key in it is {reason}"))
@@ -94,7 +111,7 @@ class Normalizer:
     def _note_if_suspect(self, node: Node, raw: Raw, path: Path) -> None:
         if not node.uncoerced_types or len(self.suspects) >= MAX_SUSPECTS:
             return
-        value = json.loads(bytes(raw))
+        value = _load(raw)
         if type(value) not in node.uncoerced_types:  # not `isinstance`, because a bool is an int in Python
             self.suspects[path] = value
 
@@ -125,6 +142,14 @@ class Normalizer:
             self.missed_keys.append(MissedKey(node, (*path, key), declared_key))
 
 
+def _load(raw: Raw) -> Any:
+    """Decode JSON. msgspec is ten times as fast for a scalar, but unlike pydantic it rejects a number such as 1e999."""
+    try:
+        return msgspec.json.decode(raw)
+    except msgspec.DecodeError:
+        return json.loads(bytes(raw))
+
+
 def _variant(node: Node, found: Mapping[str, Raw]) -> Node:
     """Return the only class of a union whose `Literal` values an object does not contradict, or else the merged node."""
     if not node.variants:
@@ -135,7 +160,7 @@ def _variant(node: Node, found: Mapping[str, Raw]) -> Node:
 
 def _contradicts(found: Mapping[str, Raw], variant: Node) -> bool:
     return any(
-        json.loads(bytes(found[key])) not in (None, *msgspec.to_builtins(value.literals))
+        _load(found[key]) not in (None, *msgspec.to_builtins(value.literals))
         for key, value in variant.fields.items()
         if key in found and value.literals and not (value.is_union or value.allows_coercion)
     )

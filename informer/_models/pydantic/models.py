@@ -40,6 +40,7 @@ from informer._models.spelling import fold, warn_of_timedelta
 from informer._models.tags import Outline, Tag
 
 _MAX_ERRORS = 30 * MAX_PROBLEMS  # one problem can stand for the errors of all the branches of a union
+_BYTES_FOR_TRIALS = 6_000_000  # a trial validates the whole object again
 _UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
 
 
@@ -100,10 +101,13 @@ class PydanticShape(Shape):
 
     def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         try:
+            rejection = None
             if self._precheck.passes(raw):
-                with suppress(ValueError):  # the slow path may still accept the object, or will explain why not
+                try:
                     return self._validate_json(raw)
-            value, errors, overlooked = self._read_slowly(raw, path)
+                except ValueError as error:  # the slow path may still accept the object, or will explain why not
+                    rejection = error.with_traceback(None)
+            value, errors, overlooked = self._read_slowly(raw, path, rejection)
         except MemoryError, RecursionError:
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a bug in a validator, since pydantic passes other exceptions on
@@ -114,11 +118,19 @@ class PydanticShape(Shape):
         problems += [*located.values(), *(problem for at, problem in overlooked if at not in located)]
         return value
 
-    def _read_slowly(self, raw: bytes, path: Path) -> tuple[Any, list[ErrorDetails], list[tuple[Path, LazyProblem]]]:
-        """Return the instance, pydantic's errors, and the problems that pydantic does not notice, with their paths."""
+    def _read_slowly(
+        self, raw: bytes, path: Path, rejection: ValueError | None
+    ) -> tuple[Any, list[ErrorDetails], list[tuple[Path, LazyProblem]]]:
+        """Return the instance, pydantic's errors, and the problems that pydantic does not notice, with their paths.
+
+        `rejection` is the error for `raw` as it is, if pydantic has already seen that.
+        """
         normalizer = Normalizer(self._precheck)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
-        value, errors = self._validate(normalized)
+        if rejection is not None and normalized == raw:
+            value, errors = None, decode_errors.pydantic_errors(rejection)
+        else:
+            value, errors = self._validate(normalized)
 
         # Unknown keys are removed only once pydantic has rejected them. A validator may rename them first, and a union
         # may use them to choose its class.
@@ -127,7 +139,7 @@ class PydanticShape(Shape):
             normalized = bytes(Normalizer(self._precheck, rejected_keys).normalize(self.root, Raw(raw), ()))
             value, errors = self._validate(normalized)
 
-        if normalizer.suspects:
+        if normalizer.suspects and len(errors) < _MAX_ERRORS:
             errors = self._with_coercion_errors(errors, normalized, normalizer.suspects)
 
         overlooked: list[tuple[Path, LazyProblem]] = []
@@ -135,10 +147,22 @@ class PydanticShape(Shape):
             whole_path = (*path, *problem.path)
             overlooked.append((whole_path, partial(evolve, problem, path=whole_path)))
         if not errors:  # otherwise a required field would be reported twice, and `_is_read` has nothing to compare
-            missed = normalizer.missed_keys[:MAX_PROBLEMS]
-            unread = [one for one in missed if not self._is_read(one, normalized, value)]
+            unread = first_findings(self._unread(normalizer.missed_keys, normalized, value))
             overlooked += [((*path, *one.path), partial(one.problem, path)) for one in unread]
         return value, errors, overlooked
+
+    def _unread(self, missed: Sequence[MissedKey], normalized: bytes, instance: object) -> Iterator[MissedKey]:
+        """Yield the fields that no validator reads. Each key is tried once, and a large object gets only a few trials."""
+        max_trials = min(_BYTES_FOR_TRIALS // len(normalized) + 1, MAX_PROBLEMS)
+        is_read: dict[tuple[Node, object], bool] = {}
+        for one in missed:
+            key = (one.node, one.path[-1])
+            if key not in is_read:
+                if one.node.spelling.may_be_renamed and len(is_read) >= max_trials:
+                    continue
+                is_read[key] = self._is_read(one, normalized, instance)
+            if not is_read[key]:
+                yield one
 
     def _is_read(self, missed: MissedKey, normalized: bytes, instance: object) -> bool:
         """Return whether a validator of the class reads a field, by trying whether another value makes a difference."""

@@ -13,23 +13,33 @@ OWN_TYPE = "kube_informer_type"
 """The key in a core schema's `metadata` that holds our class. It distinguishes our validators from the user's."""
 
 
-def schema(cls: type, read: Callable[[Any], object], write: Callable[[Any], object], written_as: str) -> Any:
+def schema(
+    cls: type, convert: Callable[[Any], tuple[object, str | None]], write: Callable[[Any], object], written_as: str
+) -> Any:
     """Return the pydantic core schema for one of our classes.
 
     Args:
         cls: The class.
-        read: Converts any input to an instance, or raises ValueError.
+        convert: Returns `(instance, None)` for any valid input, and otherwise `(None, reason)`.
         write: Converts an instance to a JSON value.
         written_as: The name of the `pydantic_core.core_schema` function that describes that JSON value.
     """
-    core = import_module("pydantic_core").core_schema
+    pydantic_core = import_module("pydantic_core")
+    core = pydantic_core.core_schema
+
+    def validate(value: object, _inner: object) -> object:
+        instance, reason = convert(value)
+        if reason is None:
+            return instance
+        # pydantic would keep each ValueError with its traceback, which takes seconds for 300,000 invalid items.
+        raise pydantic_core.PydanticCustomError("value_error", f"Value error, {reason}")
 
     def serialize(value: object, info: Any) -> object:
         return write(value) if info.mode_is_json() else value
 
     # A plain validator would be simpler, but pydantic cannot generate a JSON schema for one.
     return core.no_info_wrap_validator_function(
-        lambda value, _inner: read(value),
+        validate,
         getattr(core, written_as)(),
         metadata={OWN_TYPE: cls},
         serialization=core.plain_serializer_function_ser_schema(serialize, info_arg=True),
