@@ -108,7 +108,6 @@ async def test_ci_script_fails_and_writes_a_report_if_an_object_is_invalid(shell
     """When the CI script in docs/cli.md finds an invalid object, it should write report.json and exit with 1 before any
     later command runs.
     """
-    pytest.importorskip("jsonschema")
     (shell.directory / "new").mkdir()
     (shell.directory / "new" / "nodepools.crd.yaml").write_text(json.dumps(CRD))
     code, out, _ = await shell.run(f"{GATE.strip()}; echo went on")

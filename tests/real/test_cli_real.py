@@ -110,7 +110,6 @@ async def test_api_server_accepts_the_cel_rule_that_scan_prints_for_nodepools(
     """When `kube-informer scan --print-rules` is asked for a CEL rule that requires a HyperShift NodePool's
     `spec.nodeDrainTimeout` to be a duration, it should print a CRD patch that the API server accepts.
     """
-    pytest.importorskip("jsonschema")
     await core.discovered(await core.nodepools())
     arguments = ("scan", "nodepools.hypershift.openshift.io", "-A", "--check", "duration:spec.nodeDrainTimeout")
     found = await run(core.kubeconfig, capsys, *arguments, "--crd-schema")
