@@ -3,10 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
+
+import msgspec
 
 from informer._models.classes import named_keys
 from informer._models.spelling import fold, nearest_first
+
+
+class Dropped(NamedTuple):
+    """An attribute that is missing from the JSON of an instance because of a sentinel, `exclude_if` or a serializer.
+
+    Attributes:
+        value: The value of the attribute.
+        is_set: The attribute was read or assigned. None if the class does not record that.
+    """
+
+    value: Any
+    is_set: bool | None = None
+
+    @property
+    def is_sentinel(self) -> bool:
+        """Whether the value is `msgspec.UNSET` or `pydantic.MISSING`."""
+        return isinstance(self.value, msgspec.UnsetType | sentinel)
 
 
 class EncodedInstance(dict[str, Any]):
@@ -17,6 +36,7 @@ class EncodedInstance(dict[str, Any]):
         unset: The keys that still have their default because the caller never set them. Only pydantic records that.
         empty_defaults: The keys whose value and whose default are both None or empty.
         left_out: The keys that the class declares but omitted from the JSON of this instance.
+        dropped: The attributes that a patch omits although the class can write them, by key.
         guessed: The attribute name for each key that was derived from that name, because the class names no key.
         reads_hyphens: A model reads the class, so a stored key with hyphens can be another spelling of a guessed key.
             For a class that is only written, that key is a different field.
@@ -30,6 +50,7 @@ class EncodedInstance(dict[str, Any]):
         self.unset: set[str] = set()
         self.empty_defaults: set[str] = set()
         self.left_out: Collection[str] = ()
+        self.dropped: dict[str, Dropped] = {}
         self.guessed: dict[str, str] = {}
         self.reads_hyphens = False
         self.aliases: dict[str, Sequence[str]] = {}
@@ -60,7 +81,7 @@ class EncodedInstance(dict[str, Any]):
 
 
 class EncodedDict(dict[str, Any]):
-    """A copy of a dict that knows its original, so that an edit can recognize a `TypedDict` that was changed in place.
+    """A copy of a dict that knows its original, so that an edit can recognize a `TypedDict` that was changed or moved.
 
     Attributes:
         original: The caller's dict, however often it was copied on the way.
@@ -73,10 +94,15 @@ class EncodedDict(dict[str, Any]):
 
 def instances_in(encoded: Any) -> Iterator[EncodedInstance]:
     """Yield each instance in an encoded value, at any depth."""
+    return find_all(encoded, EncodedInstance)
+
+
+def find_all[T](encoded: Any, cls: type[T]) -> Iterator[T]:
+    """Yield each value of a class in an encoded value, at any depth."""
     pending = [encoded]
     while pending:
         value = pending.pop()
-        if isinstance(value, EncodedInstance):
+        if isinstance(value, cls):
             yield value
         if isinstance(value, dict):
             pending += value.values()

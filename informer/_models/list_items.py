@@ -159,7 +159,7 @@ class _ValueIndex:
 
     def __init__(self, old: _Objects, max_holders: int) -> None:
         self._max_holders = max_holders
-        self._values = {m: {*_scalars(item, ())} for m, item in old.items()}
+        self._values = {m: {*scalars(item, ())} for m, item in old.items()}
         self._holders: dict[object, list[int]] = defaultdict(list)
         for m, values in self._values.items():
             for value in values:
@@ -167,7 +167,7 @@ class _ValueIndex:
 
     def candidates(self, item: Mapping[str, Any], same_index: int | None) -> dict[int, _Score]:
         """Return the scores of the old items that `item` may safely be paired with."""
-        values = {*_scalars(item, ())}
+        values = {*scalars(item, ())}
         share_rare_value: set[int] = set()
         common_values = 0
         for value in values:
@@ -189,14 +189,14 @@ class _ValueIndex:
         return scores
 
 
-def _scalars(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
+def scalars(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
     """Yield each scalar in a JSON value together with its path. Null counts as absent."""
     if isinstance(value, dict):
         for key, inner in value.items():
-            yield from _scalars(inner, (*path, key))
+            yield from scalars(inner, (*path, key))
     elif isinstance(value, list):
         for n, inner in enumerate(value):
-            yield from _scalars(inner, (*path, n))
+            yield from scalars(inner, (*path, n))
     elif value is not None:
         yield path, value
 

@@ -2,7 +2,8 @@
 
 import dataclasses
 import enum
-from typing import Annotated, TypedDict
+from datetime import date
+from typing import Annotated, Any, TypedDict
 
 import pytest
 
@@ -117,22 +118,102 @@ def test_secrets_stay_in_place_if_no_serializer_can_reorder_their_list(hint, key
     assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["p0", "p1"]
 
 
-def test_secrets_stay_in_place_if_a_serializer_only_rewrites_their_items():
-    """When a serializer for JSON mode renames each item and keeps their order, each should keep its own secret."""
-    item = make("pydantic", "Item", name=(str, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
-    prefixed = lambda items: [{"name": f"x-{one.name}", "password": one.password} for one in items]
-    cls = make(
-        "pydantic", items=(Annotated[list[item], pydantic.PlainSerializer(prefixed, when_used="json")], REQUIRED)
-    )
-    instance = cls(items=[item(name=name, password=f"p{name}") for name in "ab"])
-    assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["pa", "pb"]
+class Database(pydantic.BaseModel):
+    host: str
+    password: pydantic.SecretStr
+    rank: int = 0
 
 
-def test_secrets_stay_in_place_if_only_another_list_has_a_serializer():
+def written_with(serializer, hint, value):
+    """Return the JSON of a value whose serializer runs only in JSON mode."""
+    cls = make("pydantic", it=(Annotated[hint, pydantic.WrapSerializer(serializer, when_used="json")], REQUIRED))
+    return dump(cls(it=value), exclude_none=False, is_read=False)["it"]
+
+
+def sorted_and_renamed(items, write):
+    return [one | {"host": f"{one['host']}.svc"} for one in by_host(write(items))]
+
+
+@pytest.mark.parametrize(
+    ("hint", "serializer", "value"),
+    [
+        (list[Database], sorted_and_renamed, [{"host": host, "password": f"p{host}"} for host in "ba"]),
+        (
+            dict[str, pydantic.SecretStr],
+            lambda entries, write: {key.upper(): one for key, one in sorted(write(entries).items())},
+            {"b": "pb", "a": "pa"},
+        ),
+        (
+            dict[int, pydantic.SecretStr],
+            lambda entries, write: dict(sorted(write(entries).items())),
+            {2: "p2", 1: "p1"},
+        ),
+    ],
+    ids=["list", "map", "map with numbers"],
+)
+def test_secrets_of_items_that_nothing_tells_apart(hint, serializer, value):
+    """When JSON mode sorts items with secrets and rewrites what identifies them, it should raise instead of guessing."""
+    with pytest.raises(TypeError, match=r"make its serializer call get_secret_value\(\)"):
+        written_with(serializer, hint, value)
+
+
+def test_secrets_of_items_in_an_any_field():
+    """When such a serializer belongs to a model in an `Any` field, it should raise too."""
+    hint = Annotated[list[Database], pydantic.WrapSerializer(sorted_and_renamed, when_used="json")]
+    inner = make("pydantic", items=(hint, REQUIRED))(items=[{"host": host, "password": f"p{host}"} for host in "ba"])
+    with pytest.raises(TypeError, match="get_secret_value"):
+        dump(make("pydantic", it=(Any, None))(it=inner), exclude_none=False, is_read=False)
+
+
+def test_serializer_that_renames_items_may_reveal_their_secrets():
+    """When a serializer that sorts and renames items calls `get_secret_value()`, each should get its own secret."""
+    revealed = lambda items, _: {f"{one.host}.svc": one.password.get_secret_value() for one in by_host(items)}
+    items = [Database(host=host, password=f"p{host}") for host in "ba"]
+    assert written_with(revealed, list[Database], items) == {"a.svc": "pa", "b.svc": "pb"}
+
+
+@pytest.mark.parametrize("hosts", ["a", "ab"])
+def test_secrets_stay_in_place_if_an_unchanged_field_tells_the_items_apart(hosts):
+    """When JSON mode renames a single item, or items with distinct ranks, each should keep its own secret."""
+    items = [Database(host=host, password=f"p{host}", rank=n) for n, host in enumerate(hosts)]
+    written = written_with(sorted_and_renamed, list[Database], items)
+    assert [(one["host"], one["password"]) for one in written] == [(f"{host}.svc", f"p{host}") for host in hosts]
+
+
+def test_secrets_stay_in_place_if_a_serializer_rewrites_only_a_date():
+    """When JSON mode rewrites a date beside the name, in a nested object of each item, each should keep its secret."""
+    year = Annotated[date, pydantic.PlainSerializer(lambda day: day.year, when_used="json")]
+    key = make("pydantic", "Key", name=(str, REQUIRED), expires=(year, REQUIRED))
+    item = make("pydantic", "Item", key=(key, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    items = [{"key": {"name": name, "expires": "2030-01-31"}, "password": f"p{name}"} for name in "ba"]
+    written = written_with(lambda items, write: write(items), list[item], items)
+    assert written == [{"key": {"name": name, "expires": 2030}, "password": f"p{name}"} for name in "ba"]
+
+
+@pytest.mark.parametrize(
+    ("hint", "serializer", "value", "expected"),
+    [
+        (dict[int, pydantic.SecretStr], lambda entries, write: write(entries), {2: "b", 1: "a"}, {"2": "b", "1": "a"}),
+        (
+            dict[str, pydantic.SecretStr],
+            lambda entries, write: {key.replace("a", "z"): one for key, one in reversed(write(entries).items())},
+            {"a": "pa", "b": "pb"},
+            {"z": "pa", "b": "pb"},
+        ),
+    ],
+    ids=["numbers in their order", "one renamed key"],
+)
+def test_secrets_of_a_map_whose_keys_are_in_no_doubt(hint, serializer, value, expected):
+    """When JSON mode only turns keys into strings, or renames a single one, each key should keep its own secret."""
+    assert written_with(serializer, hint, value) == expected
+
+
+@pytest.mark.parametrize("other", [str, make("pydantic", "Port", number=(int, 0))], ids=["strings", "objects"])
+def test_secrets_stay_in_place_if_only_another_list_has_a_serializer(other):
     """When JSON mode gives each item its neighbour's number, and another list is sorted, each should keep its secret."""
     number = Annotated[int, pydantic.PlainSerializer(lambda n: n + 1, when_used="json")]
     item = make("pydantic", "Item", number=(number, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
-    tags = Annotated[list[str], pydantic.PlainSerializer(lambda tags: tags[::-1])]
+    tags = Annotated[list[other], pydantic.PlainSerializer(lambda tags: tags[::-1])]
     cls = make("pydantic", items=(list[item], REQUIRED), tags=(tags, REQUIRED))
     instance = cls(items=[item(number=n, password=f"p{n}") for n in range(3)], tags=[])
     written = dump(instance, exclude_none=False, is_read=False)["items"]

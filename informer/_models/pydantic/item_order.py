@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
+from itertools import chain
 from typing import Any
 
 from informer._codec.json_equality import canonical_json
-from informer._models.list_items import pair_items
+from informer._core.problems import Path
+from informer._models.list_items import pair_items, scalars
 
 type Write = Callable[[Any], Any]
 """Serializes a value as if it were at a certain position of an instance."""
@@ -37,14 +39,24 @@ def sources(items: Sequence[Any], written: list[Any], write: Write) -> Sequence[
     return [items[pairs[n]] if n in pairs else next(others, None) for n in range(len(written))]
 
 
-def seems_reordered(dumped: Sequence[Any], written: list[Any]) -> bool:
-    """Return whether the items of a list have another order in JSON mode than in Python mode.
+def may_be_reordered(dumped: Sequence[Any], written: list[Any]) -> bool:
+    """Return whether JSON mode has changed some items, and the fields that it has left alone do not prove their order.
 
-    Nothing shows which order that is, because a serializer that names items by their position has the same result.
+    Nothing shows which other order they have, because a serializer that names items by position has the same result.
     """
-    if _has_only_scalars(written) or not (own := _as_json(dumped)) or not (target := _as_json(written)):
+    own, target = _as_json(dumped), _as_json(written)
+    if _has_only_scalars(written) or own == target:
         return False
-    return any(n != m for n, m in pair_items(*_without_rewritten_fields(target, own)).items())
+    if own is None or target is None:
+        return len(written) > 1
+    before, after = _without_rewritten_fields(own, target)
+    return before != after or len({*before}) < len(before)
+
+
+def may_have_reordered_keys(dumped: Mapping[Any, Any], written: Mapping[str, Any]) -> bool:
+    """Like `may_be_reordered`, for the entries of a map. It is no change that a key such as a number becomes a string."""
+    (keys,) = _as_json([dict.fromkeys(dumped)]) or [dumped]
+    return may_be_reordered([*zip(keys, dumped.values(), strict=False)], [[*entry] for entry in written.items()])
 
 
 def _form(item: Any, write: Write) -> Any:
@@ -62,19 +74,15 @@ def _keeps_the_order(items: Sequence[Any], written: list[Any], write: Write) -> 
     return False
 
 
-def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[Any]]:
-    """Return two lists of objects with only those fields that have the same values in both, in any order.
+def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[frozenset[tuple[Path, object]]]]:
+    """Return the scalars of each item of two lists, but only at the paths that have the same values in both, in any order.
 
     A number that JSON mode has raised by one would otherwise pair an item with its neighbour.
     """
-    if not all(isinstance(item, dict) for item in (*one, *other)):
-        return [one, other]
-
-    def values(items: list[Any]) -> Counter[tuple[str, bytes]]:
-        return Counter((key, canonical_json(value)) for item in items for key, value in item.items())
-
-    rewritten = {key for (key, _), _count in values(one).items() ^ values(other).items()}
-    return [[{key: item[key] for key in item.keys() - rewritten} for item in items] for items in (one, other)]
+    lists = [[frozenset(scalars(item, ())) for item in items] for items in (one, other)]
+    before, after = (Counter(chain.from_iterable(items)) for items in lists)
+    rewritten = {path for (path, _), _count in before.items() ^ after.items()}
+    return [[frozenset(field for field in item if field[0] not in rewritten) for item in items] for items in lists]
 
 
 def _forms_like(target: list[Any], own: list[Any] | None, items: Sequence[Any], write: Write) -> list[Any] | None:

@@ -1,7 +1,7 @@
 """Convert a pydantic instance to JSON for a write.
 
 1. pydantic serializes the instance, so that its aliases and serializers apply (`_serialize`).
-2. The asterisks that pydantic writes for a secret are replaced with the secret (`_reveal_secrets`).
+2. The asterisks that pydantic writes for a secret are replaced with the secret (`secrets`).
 3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
    set (`_Annotator`).
 
@@ -13,26 +13,25 @@ from __future__ import annotations
 import copy
 import json
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import datetime, timedelta
 from enum import Enum
 from functools import lru_cache, partial
-from pathlib import PurePath
 from typing import Any, NamedTuple
 
 from attrs import frozen
 
 from informer._models.duration import Duration
-from informer._models.encoded import EncodedDict, EncodedInstance
+from informer._models.encoded import Dropped, EncodedDict, EncodedInstance
 from informer._models.metadata import Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
-from informer._models.pydantic.item_order import Write, seems_reordered, sources
+from informer._models.pydantic.item_order import Write, sources
 from informer._models.pydantic.schemas import PydanticField
+from informer._models.pydantic.secrets import MASK, reveal_secrets
 from informer._models.pydantic.types import OWN_TYPE
 
-_MASK = "**********"
 _MAY_HOLD_A_LIST = frozenset({"any", "definition-ref", "list", "tuple"})  # types of core schemas
 
 
@@ -84,8 +83,8 @@ def _serialize(instance: Any, *, exclude_none: bool, is_read: bool, **options: A
         if not any(cause in str(error) for cause in ("unknown type", "utf-8")):
             raise
         written = write(mode="python")  # it has a class of another library or binary data, which the encoder handles
-    if _MASK in repr(written):
-        return _reveal_secrets(write(mode="python"), written, cls, is_read=is_read)
+    if MASK in repr(written):
+        return reveal_secrets(instance, write(mode="python"), written, is_read=is_read)
     return written
 
 
@@ -105,9 +104,7 @@ def _may_reorder(cls: type) -> bool:
         inside = (one for one in below if one.get("schema_ref") not in enums)
         if "serialization" in schema and any(one["type"] in _MAY_HOLD_A_LIST for one in inside):
             functions.append(schema["serialization"].get("function"))
-    return any(
-        not str(getattr(one, "__module__", "")).startswith(("pydantic.", "informer.")) for one in functions if one
-    )
+    return any(map(pydantic_schemas.is_users_function, functions))
 
 
 @lru_cache(1024)
@@ -121,50 +118,6 @@ def has_union_of_leaf_and_str(cls: type) -> bool:
         if has_leaf and any(choice["type"] == "str" for choice in choices):
             return True
     return False
-
-
-def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> Any:
-    """Return `written` with each masked secret replaced. `value` is the same data, serialized in Python mode."""
-    if _is_masked_secret(value, written, is_read=is_read):
-        secret = value.get_secret_value()
-        with suppress(AttributeError, UnicodeDecodeError):  # a str is returned as it is, and so is binary data
-            return secret.decode()
-        return secret
-    if _cannot_hold_secret(value):
-        return written
-
-    reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
-    is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
-    if is_same_size and isinstance(written, list):
-        if not (_may_reorder(cls) and seems_reordered([*value], written)):
-            return [*map(reveal, value, written, strict=True)]
-    elif is_same_size and isinstance(value, Mapping):
-        # An entry whose key JSON mode has turned into a string is paired by position.
-        pairs = zip(written, value.values(), strict=True)
-        return {key: reveal(value.get(key, item), written[key]) for key, item in pairs}
-
-    if _MASK in repr(written) and value != written:  # if they are equal, the user's data really has asterisks
-        raise TypeError(
-            f"{cls.__name__} serializes a secret as asterisks. To fix it, make its serializer call get_secret_value()"
-        )
-    return written
-
-
-def _cannot_hold_secret(value: Any) -> bool:
-    """Return whether a value differs from its JSON only because of its type, so that any asterisks are the user's data."""
-    is_url = hasattr(value, "unicode_string")
-    return is_url or isinstance(value, Metadata | bytes | PurePath | Enum)
-
-
-def _is_masked_secret(value: Any, written: Any, *, is_read: bool) -> bool:
-    if not hasattr(value, "get_secret_value"):
-        return False
-    if is_read and written == _MASK and isinstance(value.get_secret_value(), bytes):
-        # A model's `SecretBytes` contains the stored string itself. In any other class it may or may not need base64,
-        # so that class has to choose with a serializer.
-        return True
-    # `written` is the secret object itself if JSON mode failed. Anything else comes from a custom serializer.
-    return written is value or written == str(value)
 
 
 @frozen
@@ -243,9 +196,11 @@ class _Annotator:
         nested = _Annotator(classes, self.exclude_none, self.is_read)
         for field in classes[cls]:
             key = field.alias or field.name
-            if key not in written:
-                continue  # excluded, or None in an apply
             value = getattr(instance, field.name, None)
+            if key not in written:
+                if not (field.is_excluded or self.exclude_none):
+                    _note_dropped(encoded, field, value)
+                continue
             encoded[key] = nested.annotate(
                 value, written[key], write and partial(self._write, instance, field.name, key)
             )
@@ -293,6 +248,16 @@ def _move_to_validation_alias(encoded: EncodedInstance, key: str, field: Pydanti
     else:
         encoded.alias_parents.append(parents)
     return key
+
+
+def _note_dropped(encoded: EncodedInstance, field: PydanticField, value: Any) -> None:
+    """Record a field that `exclude_if`, a serializer or `MISSING` has kept out of the JSON."""
+    path = (field.name,) if (field.name,) in field.read_at else field.read_at[0]
+    if field.alias is None and len(path) > 1:
+        return  # a nested `AliasPath` has no key in this object
+    fields_set = getattr(encoded.instance, "model_fields_set", None)  # a dataclass does not record what was set
+    is_set = None if fields_set is None else field.name in fields_set
+    encoded.dropped[field.alias or str(path[0])] = Dropped(value, is_set)
 
 
 def _note_if_default(encoded: EncodedInstance, key: str, field: PydanticField, value: Any) -> None:

@@ -30,6 +30,7 @@ class PydanticField(NamedTuple):
         read_at: The paths at which pydantic looks for the value, in order. Only an `AliasPath` has several steps.
         alias: The key under which pydantic writes the value, if the class names one.
         required: The attribute has no default.
+        is_excluded: The attribute has `exclude=True`, so it is never written.
     """
 
     name: str
@@ -37,6 +38,7 @@ class PydanticField(NamedTuple):
     read_at: Sequence[Path]
     alias: str | None
     required: bool
+    is_excluded: bool
 
     @property
     def has_default_value(self) -> bool:
@@ -77,6 +79,11 @@ def walk(schema: Any) -> Iterator[Schema]:
                 yield from walk(entry)
 
 
+def is_users_function(function: object) -> bool:
+    """Return whether a function, such as a serializer, belongs to the program and not to pydantic or this library."""
+    return function is not None and not str(getattr(function, "__module__", "")).startswith(("pydantic.", "informer."))
+
+
 def has_validator_of_input(schema: Schema) -> bool:
     """Return whether the schema of a class wraps a `model_validator` that gets the JSON object before its fields do."""
     while "schema" in schema:
@@ -98,7 +105,9 @@ def fields(schema: Schema, config: Mapping[str, Any]) -> Iterator[PydanticField]
         declared = {field["name"]: field for field in declared}
     for name, field in declared.items():
         read_at = _read_at(name, field, config)
-        yield PydanticField(name, field["schema"], read_at, field.get("serialization_alias"), _is_required(field))
+        alias = field.get("serialization_alias")
+        is_excluded = bool(field.get("serialization_exclude"))
+        yield PydanticField(name, field["schema"], read_at, alias, _is_required(field), is_excluded)
 
 
 def _is_required(field: Schema) -> bool:

@@ -129,9 +129,11 @@ class ReconcileWriter:
         self.reads.add(resource, obj.key, obj, is_live=obj is not self.reconciled.object)
         if isinstance(obj, QuarantinedObject):
             self.observed.use_kept_content(resource, obj)
+            return
+        self.baselines.given = self.baselines.add(resource, obj, self.instance)
         # If the cache lacks an earlier reconcile's write, a field that looks unchanged may be meant to undo that write.
-        elif not self.observed.lacks_own_write(resource, obj):
-            self.baselines.given = self.baselines.add(resource, obj, self.instance)
+        if self.observed.lacks_own_write(resource, obj):
+            self.baselines.forget(resource, obj.key)
 
     def is_reconciled(self, resource: Resource, key: str) -> bool:
         """Return whether a resource and key name the object being reconciled."""

@@ -167,7 +167,8 @@ def _stored(reconcile: ReconcileWriter, resource: Resource, key: str) -> StoredO
     may_be_decoded = observed.may_be_decoded(resource, found)
     if baselines and may_be_decoded:
         found = baselines[0].state
-    return StoredObject(found, _is_current(reconcile, resource, found), baselines, may_be_decoded)
+    reads = [read for read in reconcile.baselines.reads_of(resource, key) if read.instance is not None]
+    return StoredObject(found, _is_current(reconcile, resource, found), baselines, may_be_decoded, reads)
 
 
 def _stored_status(reconcile: ReconcileWriter, resource: Resource, key: str) -> StoredObject:

@@ -34,7 +34,7 @@ from informer._models.position import Position, undeclared
 from informer._models.reader import Reader, UnfitError, trial_reader
 from informer._models.write_back import WriteBack, WriteMode
 from informer.controller._writes.conditions import CONDITIONS
-from informer.controller._writes.encode import unset_defaults
+from informer.controller._writes.encode import dropped_fields, unset_defaults
 from informer.controller._writes.encode.instance_patch import InstanceBody, InstancePatch
 from informer.controller._writes.encode.json_values import Body, JsonEncoder
 from informer.controller._writes.managed_fields import is_partial, outlives_apply
@@ -71,12 +71,14 @@ class StoredObject(NamedTuple):
         is_current: The state includes every write of this process, so a patch may omit fields that equal it.
         baselines: The states that the caller has read into a model, beginning with the most likely source of a copy.
         may_be_decoded: An informer's `decode` may have removed fields from `object`.
+        reads: Each read that has given the caller an instance, even if it no longer serves as a baseline.
     """
 
     object: KubeObject | None
     is_current: bool = False
     baselines: Sequence[Baseline] = ()
     may_be_decoded: bool = False
+    reads: Sequence[Baseline] = ()
 
 
 @define(eq=False, slots=False)
@@ -192,7 +194,7 @@ class InstanceWriter:
     # ------------------------------------------------------------------ comparing with the stored object
 
     def _write_back(self, written: dict[str, Any], classes: set[type]) -> InstanceBody:
-        latest, is_current, baselines, may_be_decoded = self.find_stored(_metadata(written))
+        latest, is_current, baselines, may_be_decoded, reads = self.find_stored(_metadata(written))
         if self.whole_object:
             return InstanceBody(self._compare(written, classes, latest, WriteMode.APPLY))
         if self.status_mode is None:
@@ -204,10 +206,12 @@ class InstanceWriter:
         has_empty_conditions = _remove_empty_conditions(written.get("status"))
         baseline = self._baseline_of(written, baselines)
         if baseline is None:
-            patch = self._compare(written, classes, latest, WriteMode.CHANGES if is_current else WriteMode.MERGE)
+            mode = WriteMode.CHANGES if is_current else WriteMode.MERGE
+            patch = self._compare(written, classes, latest, mode, reads=reads)
         else:
-            patch = self._compare(written, classes, baseline.state, WriteMode.CHANGES, baseline)
+            patch = self._compare(written, classes, baseline.state, WriteMode.CHANGES, baseline, reads=reads)
             _reject_unsent_reversals(patch, baseline)
+        _note_sent_status(written.get("status"), reads)
         if "status" in written:
             patch.setdefault("status", {})  # a whole instance with an unchanged status is still a valid status patch
         patch.has_empty_conditions = has_empty_conditions
@@ -229,6 +233,8 @@ class InstanceWriter:
         obj: KubeObject | None,
         mode: WriteMode,
         baseline: Baseline | None = None,
+        *,
+        reads: Sequence[Baseline] = (),
     ) -> InstancePatch:
         """Return the body to send, assuming that the caller's instances were read from `obj`."""
         metadata = _metadata(written)
@@ -245,8 +251,10 @@ class InstanceWriter:
         status = Position(("status",), written.get("status"), (read or {}).get("status"), stored_status)
         if self.status_mode == "replace":
             unset_defaults.include_defaults(status.written)
+            dropped_fields.remove(status, reads, self.snapshot)
         elif self.status_mode == "merge":
             unset_defaults.reject_unsent_removals(status)
+            dropped_fields.reject_cleared(status, reads, self.snapshot)
 
         was_read = read is not None and self._metadata_was_read(written, read)
         guess_key = partial(self._guess_key, is_reconciled=self._is_reconciled(obj))
@@ -438,6 +446,13 @@ def _remove_empty_conditions(status: Any) -> bool:
     if not isinstance(status, EncodedInstance) or status.get("conditions"):
         return False
     return isinstance(status.pop("conditions", None), list)
+
+
+def _note_sent_status(status: Any, reads: Sequence[Baseline]) -> None:
+    """Remember which fields a received status has in this patch, so that the next one can tell which were cleared."""
+    for read in reads:
+        if isinstance(status, EncodedInstance) and status.instance is read.status:
+            read.sent_status = status
 
 
 def _reject_unsent_reversals(patch: InstancePatch, baseline: Baseline) -> None:

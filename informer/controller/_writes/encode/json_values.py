@@ -23,7 +23,7 @@ from informer._client.http.transport import Transport
 from informer._core.problems import Path, path_text
 from informer._models.classes import camel, empty_defaults, is_generated
 from informer._models.duration import Duration
-from informer._models.encoded import EncodedDict, EncodedInstance
+from informer._models.encoded import Dropped, EncodedDict, EncodedInstance
 from informer._models.leaves import is_leaf, serializing
 from informer._models.metadata import Metadata
 from informer._models.pydantic import json as pydantic_json
@@ -219,6 +219,8 @@ class JsonEncoder:
                 encoded[key] = _convert_timedeltas(field, _as_iso_8601) if self.is_in_model(cls) else field
                 if name in empty:
                     encoded.empty_defaults.add(key)
+            elif field is msgspec.UNSET:
+                encoded.dropped[key] = Dropped(field)
         if isinstance(value, Metadata):
             # In the object's own metadata, an empty list may mean that the caller has removed the last item.
             kept_when_empty = {"finalizers", "ownerReferences"} if path == ("metadata",) else set()
@@ -235,9 +237,12 @@ class JsonEncoder:
             explicit_key = attribute.metadata.get("json")
             field = getattr(value, attribute.name, None)
             is_internal = attribute.name.startswith("_") and not attribute.init and not explicit_key
-            if is_internal or field is msgspec.UNSET:
+            if is_internal:
                 continue
             key = explicit_key or camel(attribute.name)
+            if field is msgspec.UNSET:
+                encoded.dropped[key] = Dropped(field)
+                continue
             encoded[key] = _convert_timedeltas(field, Duration.of)
             if attribute.name in empty:
                 encoded.empty_defaults.add(key)

@@ -55,13 +55,18 @@ def reject_unsent_removals(at: Position, *, in_instance: bool = False) -> None:
         lacking = [key for key in read if key not in written]
     for key in lacking:
         if stored.get(key) is not None and (*path, key) != CONDITIONS:
-            raise ValueError(
-                f"this patch would keep the stored {path_text((*path, key))}, although the instance lacks it."
-                " To remove it, pass replace=True. To keep it, patch a dict of only the fields to set"
-            )
+            raise unsent_removal((*path, key))
     for key in written.keys() - unset:
         field = Position((*path, key), written[key], read.get(key), stored.get(key_in(written, stored, key)))
         reject_unsent_removals(field, in_instance=in_instance)
+
+
+def unsent_removal(path: Path) -> ValueError:
+    """Return the error for a stored field that a merge patch would keep, although the caller may have cleared it."""
+    return ValueError(
+        f"this patch would keep the stored {path_text(path)}, although the instance lacks it."
+        " To remove it, pass replace=True. To keep it, patch a dict of only the fields to set"
+    )
 
 
 def kept_fields(at: Position, switched: Collection[Path]) -> Iterator[tuple[type, tuple[str | None, ...]]]:
@@ -95,7 +100,7 @@ def _reset_defaults(written: EncodedInstance, read: dict[str, Any], stored: dict
 
 
 def _omitted_by_msgspec(encoded: EncodedInstance) -> dict[str, Any]:
-    """Return the defaults that a Struct has omitted, by key. `msgspec.UNSET` is an explicit request to omit a field."""
+    """Return the defaults that a Struct has omitted, by key. For `msgspec.UNSET`, see `dropped_fields`."""
     struct = encoded.instance
     if not isinstance(struct, msgspec.Struct):
         return {}

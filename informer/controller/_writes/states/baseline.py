@@ -11,6 +11,7 @@ instances are then compared with the newest state.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from attrs import Factory, define
@@ -35,6 +36,8 @@ class Baseline:
     Attributes:
         read: The object as it was read.
         instance: The model instance that the caller received, if any.
+        status: The status that the instance had then. The caller may have assigned another one since.
+        sent_status: That status as it was last encoded for a patch, if ever.
         version: The resourceVersion after the last write before which no other client is known to have written.
         uncertain: The fields of failed or cancelled writes that may have been stored nevertheless.
         edited: The fields that an edit has written last. They are not in `state`.
@@ -42,6 +45,8 @@ class Baseline:
 
     read: KubeObject
     instance: Any = None
+    status: Any = Factory(lambda self: _status_of(self.instance), takes_self=True)
+    sent_status: Any = None
     version: str = Factory(lambda self: self.read.resource_version, takes_self=True)
     uncertain: set[Path] = Factory(set)
     edited: set[Path] = Factory(set)
@@ -110,11 +115,16 @@ class Baselines:
     def __init__(self) -> None:
         self.given: Baseline | None = None
         self._by_object: dict[tuple[Resource, str], list[Baseline]] = {}
+        self._forgotten: dict[tuple[Resource, str], list[Baseline]] = {}
         self._resources: set[Resource] = set()
 
     def of(self, resource: Resource, key: str) -> Sequence[Baseline]:
         """Return the baselines of an object, oldest first."""
         return self._by_object.get((resource, key), ())
+
+    def reads_of(self, resource: Resource, key: str) -> Sequence[Baseline]:
+        """Return the baselines of an object including the forgotten ones, whose `state` is no longer known."""
+        return [*self._forgotten.get((resource, key), ()), *self.of(resource, key)]
 
     def add(self, resource: Resource, obj: KubeObject, instance: Any) -> Baseline:
         """Note that the caller has read an object."""
@@ -127,14 +137,27 @@ class Baselines:
 
     def forget(self, resource: Resource, key: str) -> None:
         """Drop the baselines of an object, because this reconcile has changed unknown fields of it."""
-        if self.given in self._by_object.pop((resource, key), ()):
+        dropped = self._by_object.pop((resource, key), None)
+        if dropped is None:
+            return
+        if self.given in dropped:
             self.given = None
+        forgotten = self._forgotten.setdefault((resource, key), [])
+        forgotten += dropped
+        del forgotten[1:-_MAX_PER_OBJECT]
 
     def forget_other_versions(self, resource: Resource, key: str) -> None:
         """Drop the baselines that were read in another API version than a write used, since the fields may differ."""
         for other in self._resources:
             if other != resource and object_id(other, key) == object_id(resource, key):
                 self.forget(other, key)
+
+
+def _status_of(instance: Any) -> Any:
+    """Return the `status` of a model instance, or the whole instance if it keeps the status under another name."""
+    with suppress(Exception):  # a property of the caller's class may raise anything
+        return instance["status"] if isinstance(instance, dict) else instance.status
+    return instance
 
 
 def _with_write(content: dict[str, Any], fields: Mapping[str, Any], result: Mapping[str, Any]) -> dict[str, Any]:
