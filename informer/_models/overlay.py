@@ -3,8 +3,8 @@
 This is the three-way comparison of `write_back`, without its doubts: `written` is known to be a changed `read`, so every
 difference between the two is meant. The result is the whole object.
 
-1. An instance is compared with the stored value that it was read from, wherever it has been moved (`_origins`). A copy
-   is compared with the value in its place, or with the list item that it continues (`continued_items`).
+1. An instance or a dict is compared with the stored value that it was read from, wherever it has been moved
+   (`_origins`). A copy is compared with the value in its place, or the list item that it continues (`continued_items`).
 2. An unchanged value stays as it is stored, in the server's format and without the model's defaults (`_is_same`).
 3. In a changed object, only the changed fields are set or removed, so undeclared fields stay (`_changed_object`).
 4. An object without a stored counterpart is written in full (`_new_object`).
@@ -13,7 +13,7 @@ difference between the two is meant. The result is the whole object.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from attrs import Factory, frozen
@@ -21,10 +21,10 @@ from attrs import Factory, frozen
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.problems import Path, path_text
 from informer._models import write_back
-from informer._models.encoded import EncodedInstance, has_instances
+from informer._models.encoded import EncodedDict, EncodedInstance, find_all, has_instances
 from informer._models.list_items import pair_with_stored
 from informer._models.position import Position, is_comparable, key_in, with_stored_map_keys
-from informer._models.undeclared_fields import OldItem, by_identity, continued_items
+from informer._models.undeclared_fields import OldItem, continued_items
 
 
 @frozen
@@ -40,10 +40,7 @@ class Overlay:
     read: dict[str, Any]
     stored: dict[str, Any]
     guess: Callable[[EncodedInstance, str, Path], str]
-    _origins: dict[int, tuple[Any, Any]] = Factory(lambda self: _origins(self.read, self.stored), takes_self=True)
-    _related: dict[Path, dict[int, OldItem]] = Factory(
-        lambda self: {(): {0: (self.read, self.stored)}}, takes_self=True
-    )
+    _origins: dict[int, OldItem] = Factory(lambda self: _origins(self.read, self.stored), takes_self=True)
 
     def result(self, written: dict[str, Any]) -> dict[str, Any]:
         """Return the stored object with the differences between `read` and `written`, as plain JSON values.
@@ -59,8 +56,8 @@ class Overlay:
             at = Position(at.path, at.written, *origin)
         if at.stored is not None and _is_same(at.written, at.read):
             return at.stored
-        if at.stored is None and not has_instances(at.written) and not self._related_to(at.path):
-            return at.written  # plain JSON that can hold no moved item needs no walk, however deeply it is nested
+        if at.stored is None and self._is_plain(at.written):
+            return at.written  # it needs no walk, however deeply it is nested
         if isinstance(at.written, list):
             return self._list(at)
         if not isinstance(at.written, dict):
@@ -69,19 +66,12 @@ class Overlay:
             return self._changed_object(with_stored_map_keys(at))
         return self._new_object(at)
 
-    def _origin_of(self, value: Any) -> tuple[Any, Any] | None:
-        return self._origins.get(id(value.instance)) if isinstance(value, EncodedInstance) else None
+    def _origin_of(self, value: Any) -> OldItem | None:
+        return self._origins.get(_identity(value)) if isinstance(value, EncodedInstance | EncodedDict) else None
 
-    def _related_to(self, path: Path) -> dict[int, OldItem]:
-        """Return the old values whose paths differ from `path` only in list indexes, and so have the same schema.
-
-        A dict is recognized only among those, because any other schema may lack its undeclared fields.
-        """
-        path = tuple(0 if isinstance(step, int) else step for step in path)
-        if path not in self._related:
-            parents = self._related_to(path[:-1]).values()
-            self._related[path] = by_identity([child for parent in parents for child in _children(*parent, path[-1])])
-        return self._related[path]
+    def _is_plain(self, written: Any) -> bool:
+        """Return whether a value has neither an instance nor a dict that was read."""
+        return not any(isinstance(one, EncodedInstance) or self._origin_of(one) for one in find_all(written, dict))
 
     def _changed_object(self, at: Position) -> dict[str, Any]:
         _, written, read, stored = at
@@ -118,44 +108,40 @@ class Overlay:
                     f"the model leaves out or rewrites items of {path_text(at.path)}, so this edit would lose them;"
                     " edit that list without model="
                 )
-        copied_from = continued_items(at, old, self._origin_of, related=self._related_to((*at.path, 0)))
+        copied_from = continued_items(at, old, self._origin_of)
         return [
             self._value(Position((*at.path, n), item, *copied_from.get(n, (None, None))))
             for n, item in enumerate(at.written)
         ]
 
 
-def _children(read: Any, stored: Any, step: str | int) -> list[OldItem]:
-    """Return the field that is stored under a key, or all items for an index."""
-    if isinstance(step, int):
-        return pair_with_stored(read, stored) if isinstance(read, list) and isinstance(stored, list) else []
-    if not (isinstance(read, dict) and isinstance(stored, dict) and step in stored):
-        return []
-    if step not in read:  # this goes through the whole map
-        read = with_stored_map_keys(Position((), {}, read, stored)).read
-    keys = [step] if step in read else [key for key in read if key_in(read, stored, key) == step]
-    return [(read[key], stored[step]) for key in keys]
+def _identity(encoded: EncodedInstance | EncodedDict) -> int:
+    """Return the `id` of the caller's instance or dict, which `encoded` keeps alive."""
+    return id(encoded.instance if isinstance(encoded, EncodedInstance) else encoded.original)
 
 
-def _origins(read: Any, stored: Any) -> dict[int, tuple[Any, Any]]:
-    """Return the read and the stored value of each instance, by its `id`. `read` keeps the instances alive."""
-    found = [*_instances(read, stored)]
+def _origins(read: Any, stored: Any) -> dict[int, OldItem]:
+    """Return the read and the stored value of each instance and each dict, by its identity."""
+    found = [(_identity(encoded), (encoded, value)) for encoded, value in _objects(read, stored)]
     # A default, or the result of a caching converter, can be in several places, and then identifies none of them.
-    places = Counter(id(encoded.instance) for encoded, _ in found)
-    return {id(encoded.instance): (encoded, value) for encoded, value in found if places[id(encoded.instance)] == 1}
+    places = Counter(identity for identity, _ in found)
+    return {identity: origin for identity, origin in found if places[identity] == 1}
 
 
-def _instances(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance, Any]]:
-    if not has_instances(read):
-        return
-    if isinstance(read, list) and isinstance(stored, list):
-        for pair in pair_with_stored(read, stored):
-            yield from _instances(*pair)
-    elif isinstance(read, dict) and isinstance(stored, dict):
-        if isinstance(read, EncodedInstance):
-            yield read, stored
-        for key, value in read.items():
-            yield from _instances(value, stored.get(key_in(read, stored, key)))
+def _objects(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance | EncodedDict, Any]]:
+    """Yield each instance and each dict, which may be a `TypedDict`, with the stored object that it was read from."""
+    pending = [Position((), {}, read, stored)]
+    while pending:
+        at = pending.pop()
+        pairs: Iterable[OldItem] = ()
+        if isinstance(at.read, list) and isinstance(at.stored, list):
+            if any(isinstance(item, dict | list) for item in at.read):
+                pairs = pair_with_stored(at.read, at.stored)
+        elif isinstance(at.read, EncodedInstance | EncodedDict) and isinstance(at.stored, dict):
+            yield at.read, at.stored
+            fields = with_stored_map_keys(at).read
+            pairs = ((value, at.stored.get(key_in(fields, at.stored, key))) for key, value in fields.items())
+        pending += (Position((), {}, *pair) for pair in pairs if isinstance(pair[0], dict | list))
 
 
 def _is_same(written: Any, read: Any) -> bool:

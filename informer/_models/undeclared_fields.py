@@ -2,8 +2,7 @@
 
 A write replaces a list as a whole, so the fields that a class does not declare must be copied from the stored items. A
 changed copy needs those fields and a new item must not get them, but the two can look the same. An item is therefore
-*recognized* only if it is the very instance that was read, is the very dict that was read from a list with this
-schema, has an old item's name, or equals an old item.
+*recognized* only if it is the very instance or dict that was read, has an old item's name, or equals an old item.
 
 Any other item is paired by similarity or position (see `list_items`), which keeps the stored formats and spellings. If
 it would inherit an undeclared field that way, or may be a copy of an item whose undeclared fields would be lost, the
@@ -12,8 +11,8 @@ write raises.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
@@ -34,7 +33,6 @@ def continued_items(
     old: Sequence[OldItem],
     origin_of: _OriginOf = lambda _value: None,
     *,
-    related: Mapping[int, OldItem] | None = None,
     dicts_are_read: bool = True,
     replaces: bool = False,
 ) -> dict[int, OldItem]:
@@ -43,16 +41,14 @@ def continued_items(
     Args:
         at: The position of the list.
         old: The items of the list before the change.
-        origin_of: Returns the value that an encoded instance was read from, if it is known to be that very instance.
-        related: The old items of all lists that have the same schema, as `by_identity` returns them.
+        origin_of: Returns the value that an instance or a dict was read from, if it is known to be that very object.
         dicts_are_read: A dict in the list may be a `TypedDict` that the model has read. Otherwise it is meant literally.
         replaces: Treat an item as new where the call would otherwise raise.
 
     Raises:
         ValueError: Undeclared fields depend on whether an item is new or is a changed copy.
     """
-    same_dicts = _same_dicts(at.written, related or {}) | _same_dicts(at.written, by_identity(old))
-    as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := same_dicts.get(n) or origin_of(item))}
+    as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := origin_of(item))}
     # An item with an origin takes part as it was read. It then claims its own old item, however much it has changed.
     items = [as_read.get(n, item) for n, item in enumerate(at.written)]
     claimed = {*map(id, as_read.values())}
@@ -65,7 +61,7 @@ def continued_items(
     guessed = copies & _guessed(items, old, pairs, removed)
     inherited = {n: {*_inherited(items[n], *old[pairs[n]], origin_of)} for n in guessed}
     if replaces:
-        return same_dicts | {n: old[m] for n, m in pairs.items() if not inherited.get(n)}
+        return {n: old[m] for n, m in pairs.items() if not inherited.get(n)}
 
     unrecognized = [items[n] for n in guessed | (copies - pairs.keys())]
     in_doubt = {*_lost(removed, unrecognized)}.union(*inherited.values())
@@ -75,7 +71,7 @@ def continued_items(
             f" {_named(in_doubt)}, which its class does not declare. Declare those fields, change the item in place in"
             " context.edit(…, model=…), or edit without model=. To drop them from a status, pass replace=True"
         )
-    return same_dicts | {n: old[m] for n, m in pairs.items()}
+    return {n: old[m] for n, m in pairs.items()}
 
 
 def reject_replaced_items(path: Path, items: Sequence[Any], stored: Sequence[Any]) -> None:
@@ -88,19 +84,6 @@ def reject_replaced_items(path: Path, items: Sequence[Any], stored: Sequence[Any
             f"this patch would erase {_named(lost)} from an item of {path_text(path)}, because the item's class does not"
             " declare that. To keep it, call context.edit(). To erase it, write the items as dicts"
         )
-
-
-def by_identity(old: Sequence[OldItem]) -> dict[int, OldItem]:
-    """Return old values by their `id`, which for a dict is that of the caller's original."""
-    found = [(id(read.original if isinstance(read, EncodedDict) else read), (read, stored)) for read, stored in old]
-    places = Counter(identity for identity, _ in found)  # a caching converter can return one dict for several items
-    return {identity: item for identity, item in found if places[identity] == 1}
-
-
-def _same_dicts(items: Sequence[Any], known: Mapping[int, OldItem]) -> dict[int, OldItem]:
-    """Return the old item for the index of each item that is one of the very dicts that were read."""
-    identities = {n: id(item.original) for n, item in enumerate(items) if isinstance(item, EncodedDict)}
-    return {n: known[identity] for n, identity in identities.items() if identity in known}
 
 
 def _guessed(
@@ -124,10 +107,8 @@ def _inherited(written: Any, read: Any, stored: Any, origin_of: _OriginOf) -> It
     """Yield the dotted path of each undeclared field that a value gets from the stored value that it replaces."""
     if all(isinstance(value, list) for value in (written, read, stored)):
         old = pair_with_stored(read, stored)
-        same_dicts = _same_dicts(written, by_identity(old))
         for n, m in pair_items(written, read).items():
-            if n not in same_dicts:
-                yield from _inherited(written[n], *old[m], origin_of)
+            yield from _inherited(written[n], *old[m], origin_of)
     if not isinstance(written, dict) or origin_of(written):
         return
     at = Position((), written, read, stored)

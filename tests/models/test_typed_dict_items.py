@@ -1,7 +1,7 @@
-"""An edit recognizes a `TypedDict` by its identity, in the lists that have the schema of the one from which it was read."""
+"""An edit recognizes a `TypedDict` by its identity, wherever it has been moved."""
 
-from functools import cache
-from typing import TypedDict
+from functools import cache, reduce
+from typing import Any, TypedDict
 
 import attrs
 import pytest
@@ -79,9 +79,44 @@ async def test_changed_copy(edit):
 
 
 async def test_items_in_another_list(edit):
-    """When items are also put into another list, they should have only their declared fields there."""
-    spec = await edit(lambda rules, old: old.extend(rules))
+    """When an item is changed and moved to another list, it should keep its undeclared fields, as an instance does."""
+
+    def change(rules, old):
+        old.append(rules.pop(0))
+        old[0]["port"] = 3
+
+    assert await edit(change) == {"rules": [SECOND], "old": [FIRST | {"port": 3}]}
+
+
+async def test_copies_in_another_list(edit):
+    """When copies of items are put into another list, they should have only their declared fields there."""
+    spec = await edit(lambda rules, old: old.extend(map(dict, rules)))
     assert spec == {"rules": [FIRST, SECOND], "old": [{"port": 1}, {"port": 2}]}
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("is_instance", [False, True])
+async def test_item_that_is_moved_between_maps_lists_and_fields(server, library, is_instance):
+    """When objects move to a new key of a map, to a field and from it, each should keep its own undeclared fields."""
+    rule = make(library, "Rule", port=(int, REQUIRED)) if is_instance else Rule
+    cls = make(library, zones=(dict[str, list[rule]], REQUIRED), active=(rule, REQUIRED))
+
+    def change(spec):
+        spec.zones["b"] = [spec.active, spec.zones["a"].pop()]
+        spec.active = spec.zones["a"].pop()
+
+    third = {"port": 3, "weight": 3}
+    spec = await edited(server, cls, {"zones": {"a": [FIRST, SECOND]}, "active": third}, change)
+    assert spec == {"zones": {"a": [], "b": [third, SECOND]}, "active": FIRST}
+
+
+async def test_deeply_nested_json_beside_items(server):
+    """When an edit keeps one deeply nested value and adds another, it should write both."""
+    deep = reduce(lambda inner, _: {"a": inner}, range(600), 1)
+    cls = make("attrs", rules=(list[Rule], REQUIRED), values=(dict[str, Any], REQUIRED))
+    stored = {"rules": [FIRST], "values": {"old": deep}}
+    spec = await edited(server, cls, stored, lambda spec: spec.values.update(new=deep))
+    assert spec == {"rules": [FIRST], "values": {"old": deep, "new": deep}}
 
 
 async def test_item_in_a_list_of_lists(server):
