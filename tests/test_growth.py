@@ -54,6 +54,11 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
     "job",
     [
         jobs.schema_pattern,
+        jobs.schema_branches,
+        jobs.schema_defaults,
+        jobs.schema_passwords,
+        jobs.last_duration_invalid,
+        jobs.duration_of_many_terms,
         jobs.invalid_items_with_model,
         jobs.invalid_items_with_pydantic,
         jobs.invalid_items_with_pydantic_model,

@@ -63,6 +63,12 @@ CASES = {
     for case in (
         Case(jobs.schema_pattern, 10_000),
         Case(jobs.schema_duration, 10_000),
+        Case(jobs.schema_pattern_states, 150_000),
+        Case(jobs.schema_branches, 50_000),
+        Case(jobs.schema_defaults, 50_000),
+        Case(jobs.schema_passwords, 75_000),
+        Case(jobs.last_duration_invalid, 16_000),
+        Case(jobs.duration_of_many_terms, 75_000),
         Case(jobs.invalid_items_with_model, 300),
         Case(jobs.invalid_items_with_pydantic, 300),
         Case(jobs.invalid_items_with_pydantic_model, 300),

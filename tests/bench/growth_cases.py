@@ -11,6 +11,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack
 from dataclasses import dataclass
+from random import Random
 from typing import Any
 
 import pytest
@@ -133,6 +134,50 @@ async def schema_pattern(size: int, meter: Meter) -> None:
 async def schema_duration(size: int, meter: Meter) -> None:
     """Check a valid duration that ends with a long number."""
     await _check_string({"format": "duration"}, "1d " + "1" * size, meter)
+
+
+def _find_problems(check: checks.Check, spec: object, meter: Meter) -> Sequence[object]:
+    validate, obj = Validator([check], None), with_spec(spec)
+    with meter:
+        return validate(obj)[1]
+
+
+def _list_of(items: dict[str, Any]) -> checks.Check:
+    return checks.schema(crd({"type": "array", "items": items}))
+
+
+async def schema_pattern_states(size: int, meter: Meter) -> None:
+    """Check a string in which almost every character leads the pattern to a new state, up to the limit on work."""
+    text = "".join(Random(0).choices("ab", k=size))
+    assert _find_problems(_list_of({"pattern": "a.{20}c"}), [text], meter)
+
+
+async def schema_branches(size: int, meter: Meter) -> None:
+    """Check empty items against ten branches each, up to the limit on work."""
+    branches = [{"required": [f"a{number}"]} for number in range(9)]
+    assert _find_problems(_list_of({"type": "object", "oneOf": [*branches, {}]}), [*[{}] * size, 0], meter)
+
+
+async def schema_defaults(size: int, meter: Meter) -> None:
+    """Check empty items that get 30 defaults each, up to the limit on work."""
+    properties = {f"a{number}": {"type": "integer", "default": 1} for number in range(30)}
+    assert _find_problems(_list_of({"type": "object", "properties": properties}), [*[{}] * size, 0], meter)
+
+
+async def schema_passwords(size: int, meter: Meter) -> None:
+    """Check a list that has a number in place of each password."""
+    assert _find_problems(_list_of({"type": "string", "format": "password"}), [0] * size, meter)
+
+
+async def last_duration_invalid(size: int, meter: Meter) -> None:
+    """Check a list of different durations, of which only the last is invalid."""
+    durations = [f"{number}s" for number in range(size)]
+    assert _find_problems(checks.duration("spec[*]"), [*durations, "1d"], meter)
+
+
+async def duration_of_many_terms(size: int, meter: Meter) -> None:
+    """Check one duration, of which only the last term is invalid."""
+    assert _find_problems(checks.duration("spec"), "1s" * size + "1d", meter)
 
 
 @dataclass

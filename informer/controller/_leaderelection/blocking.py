@@ -20,7 +20,6 @@ _OUR_PACKAGES = frozenset({"informer", "eviction"})
 _INTERMEDIARIES = sys.stdlib_module_names | {
     "attr",
     "attrs",
-    "jsonschema",
     "kubernetes",
     "kubernetes_asyncio",
     "msgspec",
