@@ -95,18 +95,18 @@ class LabelSelector(
 
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
-        return schema(cls, cls._from_python, msgspec.to_builtins, "dict_schema")
+        return schema(cls, cls._convert, msgspec.to_builtins, "dict_schema")
 
     @classmethod
-    def _from_python(cls, value: object) -> Self:
-        """Convert a JSON value, or raise ValueError with a reason that quotes nothing."""
+    def _convert(cls, value: object) -> tuple[Self | None, str | None]:
+        """Return `(selector, None)` for a valid JSON value, and otherwise `(None, reason)`. The reason quotes nothing."""
         fields = _without_nulls(value, "matchLabels", "matchExpressions")
         if isinstance(fields, dict) and isinstance(fields.get("matchExpressions"), list):
             fields["matchExpressions"] = [_without_nulls(one, "values") for one in fields["matchExpressions"]]
         try:
-            return msgspec.convert(fields, cls)
+            return msgspec.convert(fields, cls), None
         except msgspec.ValidationError as error:  # its cause, if any, comes from `__post_init__`
-            raise ValueError(str(error.__cause__ or _BAD_FIELDS)) from None
+            return None, str(error.__cause__ or _BAD_FIELDS)
 
 
 @define(eq=False)
@@ -117,10 +117,12 @@ class SelectorShape(Shape):
 
     def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         try:
-            return self.cls._from_python(decode_json(raw))
-        except ValueError as error:
-            problems.append(self.expected.lazy_problem(raw, path, str(error)))
-            return None
+            selector, reason = self.cls._convert(decode_json(raw))
+        except ValueError:  # such as a number that is out of range
+            selector, reason = None, _BAD_FIELDS
+        if reason:
+            problems.append(self.expected.lazy_problem(raw, path, reason))
+        return selector
 
 
 def _require_label(key: str, *values: str) -> None:
