@@ -244,9 +244,14 @@ def as_secret(problem: Problem) -> Problem:
 
 def concealed(problem: Problem, value: str, reason: str) -> Problem:
     """Return a problem with another value and reason, and without anything else that may depend on the object."""
-    return evolve(
-        problem, value=value, reason=reason, expected=problem.expected if problem.expected_is_constant else ""
-    )
+    is_public = problem.expected_is_constant and not isinstance(problem, ChoiceProblem)
+    return evolve(problem, value=value, reason=reason, expected=problem.expected if is_public else "")
+
+
+class ChoiceProblem(Problem):
+    """A problem whose `expected` lists the options of a validator. In a secret field, those may be the valid tokens."""
+
+    __slots__ = ()
 
 
 class KnownBadProblem(Problem):

@@ -3,7 +3,8 @@
 1. Split the object, and find the key of each attribute (`KeyMatcher.match`).
 2. Read each value with the attribute's shape. Null counts as absent, as in Go (`_read_arguments`).
 3. Call the constructor, which runs the class's own validators.
-4. If the constructor raises, find the field that caused it, so that the problem has a path (`_find_culprit`).
+4. If the constructor raises, find the field that caused it, so that the problem has a path (`_find_culprit`), and the
+   declared limit that its value violates (`_violated_limit`).
 """
 
 from __future__ import annotations
@@ -12,14 +13,18 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partial
 from typing import Any
 
+import attrs
 from attrs import define
 from msgspec import Raw
 
+from informer._core.constant_reasons import is_declared_safe
 from informer._core.problems import MAX_PROBLEMS, JsonType, Path, Problem
-from informer._models import decode_errors
+from informer._models import decode_errors, limits
 from informer._models.expected import MISSING, LazyProblem, object_problem
 from informer._models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
 from informer._models.keys import Field, KeyMatcher, by_folded_name
+from informer._models.pydantic.errors import ErrorDetails, first_error, limit_of_argument
+from informer._models.pydantic.schemas import is_dataclass as is_pydantic_dataclass
 from informer._models.shapes import NULL, FastPaths, Plain, Shape, split_object, without_null
 from informer._models.spelling import fold, missed_key, missing_field
 from informer._models.tags import Outline, Tag
@@ -72,12 +77,29 @@ class ClassShape(Shape):
         self, error: Exception, arguments: Mapping[str, Any], raw: bytes, path: Path, keys: Mapping[Field, str]
     ) -> Problem:
         """Return the problem for an exception from the constructor."""
-        reason = decode_errors.describe_rejection(error)
-        culprit = self._find_culprit(error, arguments)
+        details = first_error(error)  # a pydantic dataclass wraps what its validators raise
+        reason = decode_errors.pydantic_message(details) if details else ""
+        if not reason or not is_declared_safe(reason):
+            reason = decode_errors.describe_rejection(error)
+        culprit = self._find_culprit(error, details, arguments)
         if culprit is None:
             return object_problem(raw, path, reason)
         key = keys.get(culprit, culprit.attribute.key)
-        return culprit.shape.expected.problem(bytes(split_object(raw).get(key, b"")), (*path, key), reason)
+        path = (*path, key)
+        value = bytes(split_object(raw).get(key, b""))
+        if value in {b"", NULL}:
+            return culprit.shape.expected.problem(value, path, reason)
+        limit = self._violated_limit(culprit, arguments[culprit.argument], details, path)
+        return culprit.shape.expected.rule_problem(value, path, reason, limit)
+
+    def _violated_limit(self, field: Field, argument: object, details: ErrorDetails, path: Path) -> limits.Limit | None:
+        """Return a limit that the constructor enforces for an attribute, and that its argument violates."""
+        cls: Any = self.construct
+        if is_pydantic_dataclass(cls) and details.get("loc"):
+            return limit_of_argument(cls, details)
+        if isinstance(cls, type) and attrs.has(cls):
+            return limits.of_attrs(attrs.fields_dict(cls)[field.attribute.name], argument, path)
+        return None
 
     @cached_property
     def _declared_keys(self) -> Mapping[Field, str]:
@@ -140,11 +162,11 @@ class ClassShape(Shape):
         """Return the arguments that have no default but accept None. Like a Go pointer, such a field may be absent."""
         return [field.argument for field in self.fields if field.attribute.required and field.shape.nullable]
 
-    def _find_culprit(self, error: Exception, arguments: Mapping[str, Any]) -> Field | None:
+    def _find_culprit(self, error: Exception, details: ErrorDetails, arguments: Mapping[str, Any]) -> Field | None:
         """Return the field that made the constructor raise `error`, or None if no single field did."""
         passed = [field for field in self.fields if field.argument in arguments]
-        if name := decode_errors.rejected_argument(error):  # a pydantic dataclass
-            return next((field for field in passed if field.attribute.name == name), None)
+        if location := details.get("loc"):
+            return next((field for field in passed if field.attribute.name == location[0]), None)
         for field in passed:
             if _own_validator_raises(field, arguments, error):
                 return field

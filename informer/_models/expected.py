@@ -11,8 +11,9 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 from msgspec import Struct
 
-from informer._core.problems import A_TIME, JsonType, Path, Problem, are_plain
+from informer._core.problems import A_TIME, ChoiceProblem, JsonType, Path, Problem, are_plain
 from informer._models import leaves
+from informer._models.limits import Limit
 
 type LazyProblem = Callable[[], Problem]
 """Builds a problem if it is to be reported. That costs 20 µs, and the failing branches of a union are never reported."""
@@ -33,10 +34,26 @@ class Expected(NamedTuple):
 
     def problem(self, raw: bytes, path: Path, reason: str) -> Problem:
         """Return the problem for the invalid JSON value `raw`, which is empty if the field is missing."""
-        value = raw.decode("utf-8", "backslashreplace")
-        return Problem(
+        if raw.startswith((b"{", b"[")) and self.has_type_of(raw):
+            return self.rule_problem(raw, path, reason)  # the owner of an object is not helped by "expected: an object"
+        return self._problem(Problem, raw, path, reason)
+
+    def rule_problem(self, raw: bytes, path: Path, reason: str, limit: Limit | None = None) -> Problem:
+        """Return the problem for a value that has the right type. It states the violated limit, if any, and no type."""
+        if limit is None:
+            return self._replace(words="")._problem(Problem, raw, path, reason)
+        # Without types, a fix command would guess from the words that the new value is a string.
+        expected = Expected(self.types or _json_types(raw), limit.words, self.is_plain or limit.is_plain)
+        return expected._problem(ChoiceProblem if limit.has_choices else Problem, raw, path, reason)
+
+    def has_type_of(self, raw: bytes) -> bool:
+        """Return whether some valid values are known to have the same JSON type as `raw`."""
+        return any(json_type in self.types for json_type in _json_types(raw))
+
+    def _problem(self, cls: type[Problem], raw: bytes, path: Path, reason: str) -> Problem:
+        return cls(
             path,
-            value,
+            raw.decode("utf-8", "backslashreplace"),
             reason,
             self.words,
             expected_is_constant=True,
@@ -61,11 +78,27 @@ _SCALARS: Mapping[object, Expected] = {
     bool: Expected(("boolean",), "true or false"),
     datetime: Expected(("string",), A_TIME, is_plain=True),
 }
+_TYPES_BY_FIRST_BYTE: Mapping[bytes, JsonType] = {
+    b'"': "string",
+    b"{": "object",
+    b"[": "array",
+    b"t": "boolean",
+    b"f": "boolean",
+}
+
+
+def _json_types(raw: bytes) -> tuple[JsonType, ...]:
+    """Return the types that a JSON value has. An integer is also a number, and null has none."""
+    if raw[:1] in _TYPES_BY_FIRST_BYTE:
+        return (_TYPES_BY_FIRST_BYTE[raw[:1]],)
+    if raw.removeprefix(b"-").isdigit():
+        return ("integer", "number")
+    return ("number",) if raw[-1:].isdigit() else ()
 
 
 def object_problem(raw: bytes, path: Path, reason: str) -> Problem:
     """Return the problem for a JSON object that is invalid as a whole. The root object is too large to be quoted."""
-    return OBJECT.problem(raw if path else b"", path, reason)
+    return OBJECT.problem(raw, path, reason) if path else OBJECT.rule_problem(b"", path, reason)
 
 
 def of_hint(hint: Any) -> Expected:

@@ -8,14 +8,16 @@ the locations together.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from informer._codec import fields
-from informer._core.problems import Path
-from informer._models.decode_errors import pydantic_message
+from informer._core.problems import Path, Problem
+from informer._models import limits
+from informer._models.decode_errors import pydantic_errors, pydantic_message
 from informer._models.expected import MISSING, UNSPECIFIED, LazyProblem
-from informer._models.pydantic.nodes import Node
+from informer._models.pydantic.nodes import Node, NodeTree
+from informer._models.pydantic.types import is_from_our_parser
 from informer._models.spelling import missing_field
 
 type ErrorDetails = Mapping[str, Any]
@@ -23,6 +25,8 @@ type ErrorDetails = Mapping[str, Any]
 
 _WRONG_TYPE = ("_type", "int_parsing", "float_parsing", "bool_parsing", "none_required")
 """The endings of pydantic's error types for a value of the wrong JSON type, including a failed conversion."""
+_NOT_OF_TYPE = ("_type", "_parsing", "_inexact", "_from_float", "enum", "literal_error", "timezone_aware")
+"""The endings of the error types for a value that the field's type cannot represent, before any limit or validator."""
 _OUT_OF_RANGE = ("greater_than", "greater_than_equal", "less_than", "less_than_equal", "multiple_of")
 
 
@@ -59,8 +63,40 @@ def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -
             own_errors.append(below[0].details)
 
     if own_errors:
-        quoted = raw if path else b""  # the root object is too large to be quoted
-        yield path, node.expected.lazy_problem(quoted, path, _reason(own_errors[0], raw, path))
+        yield path, partial(_problem, node, own_errors[0], raw, path)
+
+
+def _problem(node: Node, error: ErrorDetails, raw: bytes, path: Path) -> Problem:
+    """Return the problem for an error about the value itself. It states the value's type only if that is the fault."""
+    reason = _reason(error, raw, path)
+    if not path:
+        return node.expected.rule_problem(b"", path, reason)  # the root object is too large to be quoted
+    if node.expected.types and not node.expected.has_type_of(raw):
+        return node.expected.problem(raw, path, reason)
+    if error["type"].endswith(_NOT_OF_TYPE) or is_from_our_parser(error):
+        return node.expected.problem(raw, path, reason)
+    return node.expected.rule_problem(raw, path, reason, limits.of_pydantic(node.limits, error))
+
+
+def first_error(error: Exception) -> ErrorDetails:
+    """Return the first entry of pydantic's `ValidationError`. It is empty for any other exception."""
+    is_pydantics = type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors")
+    return next(iter(pydantic_errors(error)), {}) if is_pydantics else {}
+
+
+def limit_of_argument(cls: type, error: ErrorDetails) -> limits.Limit | None:
+    """Return the declared limit for which the constructor of a pydantic dataclass has rejected an argument."""
+    name, *steps = error["loc"]
+    node = _root_of(cls).fields.get(name, Node(UNSPECIFIED))
+    if not steps or node.item is None:
+        return limits.of_pydantic(node.limits, error)
+    limit = limits.of_pydantic(node.item.limits, error)
+    return limit and limit.for_each("item" if isinstance(steps[0], int) else "value")
+
+
+@lru_cache(1024)
+def _root_of(cls: type) -> Node:
+    return NodeTree(cls).root
 
 
 def _errors_of_likeliest_branch(errors: Sequence[PendingError], raw: bytes) -> Sequence[PendingError]:

@@ -22,6 +22,7 @@ from uuid import UUID
 from attrs import Factory, define
 
 from informer._models.expected import LIST, OBJECT, Expected, any_of, of_hint
+from informer._models.limits import Declared, in_core_schema
 from informer._models.pydantic import declarations, times
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.schemas import PydanticField, Schema
@@ -79,6 +80,7 @@ class Node:
         key_time_rule: The same for the keys of a map.
         variants: The node of each class of a union, if one of them has a stricter rule for a time than this node.
         literals: The values that the type lists in a `Literal`.
+        limits: The bounds, lengths and patterns that the class declares for the value.
         empty: The JSON that replaces null in a required list or map; see `Shape.empty`.
         fields: The node of each key of a class.
         item: The node of the items of a list, of the values of a map, or of the typed undeclared keys of a class.
@@ -102,6 +104,7 @@ class Node:
     key_time_rule: times.TimeRule | None = None
     variants: Sequence[Node] = ()
     literals: tuple[object, ...] = ()
+    limits: list[Declared] = Factory(list)
     empty: bytes = b""
     fields: dict[str, Node] = Factory(dict)
     item: Node | None = None
@@ -266,8 +269,9 @@ def _own_type(schema: Schema) -> Any:
 
 
 def _note_schema(node: Node, schema: Schema, config: Mapping[str, Any]) -> None:
-    """Record in `node` what one of its schemas says about null, unions, validators and coercion."""
+    """Record in `node` what one of its schemas says about null, unions, validators, limits and coercion."""
     kind = schema["type"]
+    node.limits += in_core_schema(schema, config)
     if kind.startswith("function-") and not _own_type(schema):
         node.has_validator = True
         if kind in _VALIDATORS_OF_INPUT:

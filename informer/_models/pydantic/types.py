@@ -5,12 +5,17 @@ Only pydantic's own hook, `__get_pydantic_core_schema__`, leads here, so pydanti
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import Any
 
 OWN_TYPE = "kube_informer_type"
 """The key in a core schema's `metadata` that holds our class. It distinguishes our validators from the user's."""
+
+
+def is_from_our_parser(error: Mapping[str, Any]) -> bool:
+    """Return whether one of pydantic's errors comes from `convert`. That of a validator has the exception as context."""
+    return error["type"] == "value_error" and "ctx" not in error
 
 
 def schema(
