@@ -213,27 +213,23 @@ def find(raw: bytes, steps: Steps, *, absent: bool = False, judge: ValueValidato
         ValueError: The input is not valid JSON.
     """
 
-    def descend(path: tuple[str | int, ...], raw: bytes, steps: Steps) -> Iterator[Found]:
+    # This is not a generator, because creating one for each step of each item would cost more than the search.
+    def descend(path: tuple[str | int, ...], raw: bytes, steps: Steps) -> Iterable[Found]:
         if not steps:
             if judge is None or not raw:
-                yield Found(path, raw)
-            elif reason := judge(raw):
-                yield Found(path, raw, reason=reason)
-            return
+                return (Found(path, raw),)
+            return (Found(path, raw, reason=reason),) if (reason := judge(raw)) else ()
+        step, opening = steps[0], raw[:1]
+        if opening == b"{" and step is not None:
+            member = _raw_members(raw).get(step, b"")
+            return descend((*path, step), bytes(member), steps[1:]) if member or (absent and len(steps) == 1) else ()
+        if opening == b"{":
+            return each(path, object_members(raw).items(), steps[1:])
+        if opening == b"[" and step is None:
+            return each(path, enumerate(list_elements(raw)), steps[1:])
         if path and raw == b"null":
-            return
-        step, rest = steps[0], steps[1:]
-        opening = raw[:1]
-        if step is None and opening in {b"{", b"["}:
-            yield from each(
-                path, object_members(raw).items() if opening == b"{" else enumerate(list_elements(raw)), rest
-            )
-        elif step is not None and opening == b"{":
-            member = object_members(raw).get(step, b"")
-            if member or (absent and not rest):
-                yield from descend((*path, step), member, rest)
-        else:
-            yield Found(path, raw, "a list or an object" if step is None else "an object")
+            return ()
+        return (Found(path, raw, "a list or an object" if step is None else "an object"),)
 
     def each(path: tuple[str | int, ...], parts: Iterable[tuple[str | int, bytes]], steps: Steps) -> Iterator[Found]:
         # A list can only have 500,000 items if they are so short that they repeat, so each is searched only once.
@@ -245,7 +241,7 @@ def find(raw: bytes, steps: Steps, *, absent: bool = False, judge: ValueValidato
                     without_results.discard(part)
                     yield found
 
-    return descend((), raw, steps)
+    yield from descend((), raw, steps)
 
 
 def object_members(raw: bytes) -> dict[str, bytes]:
@@ -254,8 +250,12 @@ def object_members(raw: bytes) -> dict[str, bytes]:
     Raises:
         ValueError: The input is not a valid JSON object.
     """
+    return {name: bytes(member) for name, member in _raw_members(raw).items()}
+
+
+def _raw_members(raw: bytes) -> dict[str, Raw]:
     try:
-        return {name: bytes(member) for name, member in _members(raw).items()}
+        return _members(raw)
     except DECODE_ERRORS as error:
         raise ValueError(f"not readable as JSON: {error}") from None
 

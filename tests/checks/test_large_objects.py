@@ -34,7 +34,7 @@ def with_spec(spec: object) -> KubeObject:
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "enum"])
 def test_field_check_builds_only_the_problems_that_are_read(kind: str) -> None:
     """When 1,000 items are invalid and the caller reads three problems, it should build only those three."""
-    item = None if kind == "required" else 1 if kind in {"array", "object"} else []
+    item: object = None if kind == "required" else 1 if kind in {"array", "object"} else []
     with mock.patch.object(field_checks, "Problem", wraps=Problem) as built:
         problems = [*islice(KINDS[kind]("spec.items[*]")(with_spec({"items": [item] * 1000})), 3)]
     assert [problem.path[-1] for problem in problems] == [0, 1, 2]
