@@ -17,6 +17,7 @@ from informer._codec import brackets, fields, kube_yaml, metadata
 from informer.controller._writes import managed_fields
 from informer.controller._writes.states import reads
 from tests.bench import growth_cases as jobs
+from tests.bench import growth_rejections as rejections
 from tests.bench.growth import PeakMemory, line
 
 
@@ -75,6 +76,12 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
         jobs.errors_of_failed_nodes,
         jobs.pdb_verdicts,
         jobs.pdbs_that_open,
+        rejections.rejected_keys,
+        rejections.rejected_unclosed_string,
+        rejections.rejected_brackets,
+        rejections.rejected_diff,
+        rejections.rejection_of_many_strings,
+        rejections.rejection_repeating_strings,
     ],
 )
 async def test_work_is_linear(job: jobs.Job) -> None:

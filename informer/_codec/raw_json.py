@@ -207,6 +207,10 @@ def member_names(raw: bytes) -> Sequence[str]:
         raise ValueError(f"not readable as JSON: {error}") from None
 
 
+MAX_CAUSES = 1000
+"""How many causes of a `Status` are read. The server sends one for each invalid key of a map."""
+
+
 def read_status(body: bytes, *, expected: bool = False) -> Status | None:
     """Parse a response body as a `v1.Status`, or return None if it is something else.
 
@@ -227,7 +231,9 @@ def read_status(body: bytes, *, expected: bool = False) -> Status | None:
         message=text_of(value.get("message")),
         reason=text_of(value.get("reason")),
         code=code if type(code) is int and 100 <= code <= 599 else 0,
-        causes=tuple(texts_of(c) for c in (causes if isinstance(causes, list) else ()) if isinstance(c, dict)),
+        causes=tuple(
+            texts_of(c) for c in (causes[:MAX_CAUSES] if isinstance(causes, list) else ()) if isinstance(c, dict)
+        ),
         retry_after=float(min(wait, _LONG_WAIT)) if type(wait) is int and wait > 0 else None,
     )
 

@@ -16,6 +16,7 @@ import pytest
 
 from informer.testing import run
 from tests.bench import growth_cases as jobs
+from tests.bench import growth_rejections as rejections
 
 
 class CpuTime:
@@ -80,6 +81,13 @@ CASES = {
         Case(jobs.invalid_objects, 1_000),
         Case(jobs.oversized_response, 60, PeakMemory),
         Case(jobs.unclosed_list_item, 60),
+        Case(rejections.rejected_keys, 7_000),
+        Case(rejections.rejected_hidden_keys, 7_000),
+        Case(rejections.rejected_unclosed_string, 70_000),
+        Case(rejections.rejected_brackets, 50_000),
+        Case(rejections.rejected_diff, 15_000),
+        Case(rejections.rejection_of_many_strings, 13_000),
+        Case(rejections.rejection_repeating_strings, 13_000),
         Case(jobs.deleted_invalid_objects, 100, PeakMemory),
         Case(jobs.json_documents, 20_000),
         Case(jobs.yaml_fraction, 100_000, PeakMemory),

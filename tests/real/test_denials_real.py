@@ -52,7 +52,7 @@ async def test_denial_that_quotes_a_secret_is_hidden(core: Cluster) -> None:
         return await denial(sensitive=False) is not None
 
     await wait_until(is_in_force)
-    assert ENCODED in str(await denial(sensitive=False))
+    assert str(await denial(sensitive=False)).endswith("weak: ***")
     error = await denial(sensitive=True)
     assert f"ValidatingAdmissionPolicy '{name}'" in str(error)
     outlet = Outlet()

@@ -17,6 +17,7 @@ from informer._client.connection.tls import NamingContext
 from informer._client.connection.tokens import basic
 from informer._client.http import redirects
 from informer._client.http.body import READ_AHEAD
+from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 from informer._client.http.streaming import transport_of
 
 
@@ -75,6 +76,8 @@ class Session:
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=max_connections),
             read_bufsize=2 << 20,
+            max_headers=MAX_HEADERS,
+            max_field_size=MAX_HEADER_BYTES,
             response_class=_Response,
             cookie_jar=None if login.keeps_cookies else aiohttp.DummyCookieJar(),
         )

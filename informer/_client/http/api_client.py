@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
 from informer._client.http.credentials import NoFreshTokenError, fresh_token
+from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 from informer._client.http.tracebacks import without_credentials
 from informer._client.http.transport import SESSION_CLOSED, CallsApi, Request, Transport, without_user
 
@@ -153,6 +154,7 @@ class ApiClientTransport(Transport):
         rest_before = getattr(self._client, "rest_client", None)
         try:
             self._add_redirect_hook()
+            self._raise_header_limits()
             self._strip_token()
             return await self._call_api(request)
         except SESSION_CLOSED as error:
@@ -187,6 +189,17 @@ class ApiClientTransport(Transport):
         session = session_of(self._client)
         if not _is_our_session(session) and isinstance(traces := getattr(session, "trace_configs", None), list):
             redirects.add_hook(traces)
+
+    def _raise_header_limits(self) -> None:
+        """Let the client's session read all of the server's warnings.
+
+        Neither client passes such options to aiohttp. If its private attributes disappear, its own limits apply.
+        """
+        session = session_of(self._client)
+        for name, needed in (("_max_headers", MAX_HEADERS), ("_max_field_size", MAX_HEADER_BYTES)):
+            limit = getattr(session, name, None)
+            if isinstance(limit, int) and limit < needed:
+                setattr(session, name, needed)
 
     def _strip_token(self) -> None:
         """Strip the trailing newline from a token that was read from a file. The clients keep it, but headers forbid it."""

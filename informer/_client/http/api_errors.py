@@ -8,8 +8,11 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from email.utils import parsedate_to_datetime
 
+from msgspec.structs import replace
+
 from informer._client.http import api_client
 from informer._client.http.redirects import RedirectedError
+from informer._client.http.sent_strings import Sent, without_sent_strings
 from informer._client.http.server_messages import (
     DENIAL,
     NOT_SHOWN,
@@ -22,12 +25,15 @@ from informer._client.http.strict_errors import unknown_fields_in
 from informer._client.http.transport import MalformedResponseError
 from informer._codec import raw_json
 from informer._core.errors import ApiError, describe_response, note_unknown_fields
-from informer._core.quoting import unquoted
+from informer._core.quoting import MASK, may_quote_key, unquoted
+from informer._core.search_budget import NOT_SEARCHED, OverBudgetError
 from informer._listerwatcher import timeouts
 
 ERROR_BYTES = 256 << 10
 """The maximum number of bytes that are read from the error response to a list or watch. A `Status` can have 100 long causes."""
 _REASON_CHARACTERS = 100
+# Unless a webhook has chosen one of these codes, the message quotes no value. The library's retries depend on its wording.
+_QUOTES_NO_VALUE = frozenset({404, 409, 429})
 _MESSAGE = re.compile(r'"message":\s*("[^"\\]*+(?:\\.[^"\\]*+)*+)')
 
 _ADVICE_BY_ERRNO = {
@@ -75,13 +81,22 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
 
 
 def status_error(
-    what: str, http_status: int, body: bytes, headers: Mapping[str, str], *, sensitive: bool = False, path: str = ""
+    what: str,
+    http_status: int,
+    body: bytes,
+    headers: Mapping[str, str],
+    *,
+    sensitive: bool = False,
+    path: str = "",
+    sent: object = None,
 ) -> ApiError:
     """Build an ApiError from an unexpected response, whose body may be a `Status` or anything else.
 
-    If `sensitive` is true, the body of an error response is only quoted if it is a `Status`.
+    If `sensitive` is true, the body of an error response is only quoted if it is a `Status`. The error does not
+    repeat the hidden strings of `sent`, which is the body of the request to `path`.
     """
     status = raw_json.read_status(body)
+    request = Sent(path, sent, sensitive) if sent else None
     waits = [wait for wait in (_retry_after(headers), status.retry_after if status else None) if wait is not None]
     retry_after = max(waits, default=None)
     if status is None and http_status == 200:
@@ -90,17 +105,24 @@ def status_error(
         shown = raw_json.excerpt(body, 40) if body.lstrip()[:1] == b"<" else f"{len(body)} bytes that are no JSON"
         return ApiError(f"{what}: unreadable answer: {shown}", reason="UnreadableAnswer", retry_after=retry_after)
     if status is None:
-        text = (
-            f"{len(body)} bytes that are no Status"
-            if sensitive
-            else one_line(without_values(_text_of(body))) or "an empty answer"
-        )
+        text = f"{len(body)} bytes that are no Status" if sensitive else _shown_of(body, request) or "an empty answer"
         reason = _REASONS.get(http_status, "")
         error = ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
         return describe_response(error, is_status=False)
-    error = from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
+    error = from_status(
+        what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive, sent=request
+    )
     note_unknown_fields(error, unknown_fields_in(status.message))
     return describe_response(error, is_status=True, details_name=_details_name(body), request_path=path)
+
+
+def _shown_of(body: bytes, sent: Sent | None) -> str:
+    """Return what an error may show of a body that is no `Status`."""
+    text = without_values(_text_of(body))
+    try:
+        return one_line(without_sent_strings([text], sent)[0] if sent else text)
+    except OverBudgetError:
+        return NOT_SEARCHED
 
 
 def _text_of(body: bytes) -> str:
@@ -124,29 +146,62 @@ def from_status(
     http_status: int = 200,
     retry_after: float | None = None,
     sensitive: bool = False,
+    sent: Sent | None = None,
 ) -> ApiError:
     """Build an ApiError from a `Status`. If the HTTP status was 200, the `Status` supplies the error's status code."""
     code = http_status if http_status != 200 else status.code or 500
-    status = without_hidden_keys(status)
-    redact = without_sensitive_values if sensitive else without_values
-    causes: tuple[Mapping[str, str], ...]
-    denial = DENIAL.search(status.message) if sensitive else None
-    if denial:
-        # A webhook or a policy writes its own message, reason and causes, and any of them may quote the object.
-        message = redact(status.message[: denial.end()]) + NOT_SHOWN
-        causes = tuple({**cause, "message": NOT_SHOWN} for cause in status.causes)
-        reason = status.reason if status.reason in _STANDARD_REASONS else ""
-    else:
-        message = redact(status.message)
-        causes = tuple(_without_content(cause, redact) for cause in status.causes)
-        reason = status.reason
+    try:
+        status = _redacted(without_hidden_keys(status), sensitive=sensitive)
+        if sent and (code not in _QUOTES_NO_VALUE or DENIAL.search(status.message)):
+            status = _without_sent(status, sent)
+    except OverBudgetError:
+        status = _hidden_whole(status)
     return ApiError(
-        f"{what}: {one_line(message, keep_end=True) or 'no message'}",
+        f"{what}: {one_line(status.message, keep_end=True) or 'no message'}",
         status=code,
-        reason=one_line(reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
-        causes=causes,
+        reason=one_line(status.reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
+        causes=status.causes,
         retry_after=retry_after if retry_after is not None else status.retry_after,
     )
+
+
+def _redacted(status: raw_json.Status, *, sensitive: bool) -> raw_json.Status:
+    """Return a `Status` without the objects and the hidden values that it quotes."""
+    redact = without_sensitive_values if sensitive else without_values
+    denial = DENIAL.search(status.message) if sensitive else None
+    if denial is None:
+        causes = tuple(_without_content(cause, redact) for cause in status.causes)
+        return replace(status, message=redact(status.message), causes=causes)
+    # A webhook or a policy writes its own message, reason and causes, and any of them may quote the object.
+    return replace(
+        status,
+        message=redact(status.message[: denial.end()]) + NOT_SHOWN,
+        reason=_standard_reason(status),
+        causes=tuple({**cause, "message": NOT_SHOWN} for cause in status.causes),
+    )
+
+
+def _without_sent(status: raw_json.Status, sent: Sent) -> raw_json.Status:
+    """Return a `Status` without the hidden strings of its request. Some webhooks put their message into the reason."""
+    texts = [status.message, status.reason, *(cause.get("message", "") for cause in status.causes)]
+    message, reason, *messages = without_sent_strings(texts, sent)
+    pairs = zip(status.causes, messages, strict=True)
+    causes = tuple({**cause, "message": text} if text else cause for cause, text in pairs)
+    return replace(status, message=message, reason=_standard_reason(status) or reason, causes=causes)
+
+
+def _hidden_whole(status: raw_json.Status) -> raw_json.Status:
+    """Return a `Status` that is too large to search, without its messages and without the fields that have a hidden key."""
+    causes = []
+    for cause in status.causes:
+        field = cause.get("field", "")
+        causes.append({**cause, "message": NOT_SEARCHED, "field": field if may_quote_key(field) else MASK})
+    return replace(status, message=NOT_SEARCHED, reason=_standard_reason(status), causes=tuple(causes))
+
+
+def _standard_reason(status: raw_json.Status) -> str:
+    """Return the reason of a `Status`, or an empty string if a webhook may have written it."""
+    return status.reason if status.reason in _STANDARD_REASONS else ""
 
 
 def _without_content(cause: Mapping[str, str], redact: Callable[[str], str]) -> Mapping[str, str]:

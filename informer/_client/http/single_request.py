@@ -30,15 +30,18 @@ class Reply:
     headers: Mapping[str, str]
     content: bytes | None
 
-    def checked(self, what: str, *, sensitive: bool = False, path: str = "") -> bytes:
+    def checked(self, what: str, *, sensitive: bool = False, path: str = "", sent: object = None) -> bytes:
         """Return the body of a successful response, or raise an ApiError whose message starts with `what`.
 
-        `path` is the request's URL path, which lets `is_gone` check that a 404 is about the requested object.
+        `path` is the request's URL path, which lets `is_gone` check that a 404 is about the requested object. `sent` is
+        the request's body, whose hidden strings the error does not repeat.
         """
         content = self.content or b""
         if 200 <= self.status < 300:
             return content
-        raise api_errors.status_error(what, self.status, content, self.headers, sensitive=sensitive, path=path)
+        raise api_errors.status_error(
+            what, self.status, content, self.headers, sensitive=sensitive, path=path, sent=sent
+        )
 
 
 async def request(
@@ -74,7 +77,7 @@ async def request(
         reply = await exchange(
             api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
         )
-    return reply.checked(what, sensitive=sensitive, path=path)
+    return reply.checked(what, sensitive=sensitive, path=path, sent=body)
 
 
 async def exchange(

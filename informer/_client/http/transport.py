@@ -123,7 +123,7 @@ class Transport(ABC):
                 response = await without_credentials(lambda: self._send_without_quotation(request))
             redirects.require_direct(response)
             received = getattr(response, "headers", None) or {}  # A test double's response may have none.
-            log_warnings((id(self.identity), server), method, path, received, sensitive=sensitive)
+            log_warnings((id(self.identity), server), method, path, received, sensitive=sensitive, sent=body)
         return response
 
     async def _send_without_quotation(self, request: Request) -> aiohttp.ClientResponse:

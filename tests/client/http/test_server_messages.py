@@ -8,6 +8,7 @@ import pytest
 from informer._client.http.server_warnings import log_warnings
 from informer._client.http.single_request import Reply
 from informer._core.errors import ApiError
+from informer._core.search_budget import NOT_SEARCHED
 from tests.security.rejections import DENIED, REJECTIONS, compact
 
 SECRET = "https://hooks.example.test/T0/hunter"
@@ -154,8 +155,108 @@ def test_warning_follows_the_same_rule(caplog):
         ".a://",
         "://",
         "parse 1",
+        '(at "',
+        "error parsing regexp: a`",
     ],
 )
 def test_long_message_is_redacted_in_linear_time(unit):
     """When a message repeats a part of a pattern for 300 kB, it should not take the hours of a quadratic search."""
     assert rejected(f"bad: {unit * (300_000 // len(unit))}").message.startswith("POST: bad:")
+
+
+def invalid_keys(keys):
+    """Return the error for a ConfigMap with these invalid keys."""
+    causes = [{"field": f"data[{key}]", "message": f"Invalid value: {json.dumps(key)}: not a key"} for key in keys]
+    message = ", ".join(f"{cause['field']}: {cause['message']}" for cause in causes)
+    status = {"kind": "Status", "message": f'ConfigMap "a" is invalid: [{message}]', "details": {"causes": causes}}
+    return error_of(422, json.dumps(status).encode())
+
+
+@pytest.mark.parametrize("escaped_quote", ["\\'", '\\"'])
+def test_unclosed_string_extends_to_the_end(escaped_quote):
+    """When an object has a string that is never closed, a bracket in that string should not end the object."""
+    message = rejected(f'data[{{"a":{escaped_quote * 200_000}}} hunter]: Required value').message
+    assert message == "POST: data[{...}"
+
+
+def test_apostrophe_in_a_closed_string_keeps_the_explanation():
+    """When a rejected object has an apostrophe or an escaped quote in a string, the explanation after it should stay."""
+    message = rejected("""spec: Invalid value: {"a":"it's","b":"\\"}"}: it isn't allowed""").message
+    assert message == "POST: spec: Invalid value: {...}: it isn't allowed"
+
+
+@pytest.mark.parametrize(("count", "end"), [(1000, '"k_999": not a key]'), (1001, '"k_999" (and more)')])
+def test_message_ends_after_its_limit_of_values(count, end):
+    """When a message has more than 1,000 rejected values, it should end with the last one that was read, and say so."""
+    error = invalid_keys(f"k_{number}" for number in range(count))
+    assert error.message.startswith('POST: ConfigMap "a" is invalid: [data[k_0]: Invalid value: "k_0": not a key')
+    assert error.message.endswith(end)
+    assert len(error.causes) == 1000
+
+
+def test_cause_after_the_largest_object_stays():
+    """When the server quotes an object of 1.5 MiB, the cause after it should stay."""
+    message = rejected(f'spec: Invalid value: {{"a":"{"hunter " * 225_000}"}}: field is immutable').message
+    assert message == "POST: spec: Invalid value: {...}: field is immutable"
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "got map[a:[1] b:{filler}]",
+        'spec: Invalid value: "{filler}": bad',
+        '{{"message": "{filler}", "spec": {{"a": 1}}}}',
+        "{spaces} db://me:hunter{letters}@db",
+    ],
+    ids=["map", "string", "object", "URL"],
+)
+@pytest.mark.parametrize("sensitive", [False, True])
+def test_end_of_a_huge_message_reveals_nothing(message, sensitive):
+    """When the limit of 2 MiB cuts off the text that marks something as hidden, it should still be hidden."""
+    text = message.format(filler="hunter " * 310_000, spaces=" " * ((2 << 20) - 50), letters="x" * 100)
+    assert "hunter" not in repr(vars(rejected(text, sensitive=sensitive)))
+
+
+def test_causes_end_after_their_limit_of_characters():
+    """When the causes have more than 2 MiB together, the error should keep only the first ones."""
+    causes = [{"message": "x" * (1 << 20)}] * 10
+    status = {"kind": "Status", "message": "bad", "details": {"causes": causes}}
+    assert len(error_of(422, json.dumps(status).encode()).causes) == 3
+
+
+def test_too_many_hidden_keys_hide_the_whole_message():
+    """When the search for rejected keys would exceed its budget, the error should show neither messages nor such keys."""
+    few, many = (invalid_keys(f"https://hunter.test/{number}" for number in range(count)) for count in (100, 5000))
+    assert "data[***]" in few.message
+    assert (many.message, many.status) == (f"POST: {NOT_SEARCHED}", 422)
+    assert "hunter" not in repr((vars(few), vars(many)))
+
+
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [("sunflower", "*** (9 characters)"), ("1d", '"1d"'), ("10 minutes", '"10 minutes"'), ("", '""')],
+)
+def test_name_that_is_too_short_shows_only_its_length(value, shown):
+    """When a string fails `minLength` and could be a password, the error should show only its length."""
+    explanation = "spec.psk in body should be at least 12 chars long"
+    error = rejected(f'spec.psk: Invalid value: "{value}": {explanation}')
+    assert error.message == f"POST: spec.psk: Invalid value: {shown}: {explanation}"
+    assert "sunflower" not in repr(vars(error))
+
+
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        ('unexpected character (at "hunter") in a', "unexpected character (at ***) in a"),
+        ('bad bits after slash: "hunter" in a', "bad bits after slash: *** in a"),
+        ('ParseAddr("me:hunter"): too short', "ParseAddr(*** (9 characters)): too short"),
+        ('ParseAddr("10.0.0"): too short', 'ParseAddr("10.0.0"): too short'),
+        (
+            "error parsing regexp: missing closing ]: `[a`hunter` in a",
+            "error parsing regexp: missing closing ]: *** in a",
+        ),
+    ],
+)
+def test_input_of_a_rules_parser_is_masked(message, shown):
+    """When `ip()`, `cidr()` or `matches()` quotes the rest of a string, the error should keep only the explanation."""
+    assert rejected(message).message == f"POST: {shown}"

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import json
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from multidict import CIMultiDict
 
-from informer import ApiListerWatcher, ListOptions, Resource
+from informer import ApiListerWatcher, ListOptions, Resource, connect_from_data
 from informer._client.http.server_warnings import REMEMBERED, log_warnings
 from informer.testing import FakeApiServer, faults, match
+from tests.clients import CLIENTS, open_client
 from tests.sending import request
 
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
@@ -50,3 +56,24 @@ def test_unknown_field_of_many_items_is_logged_once(caplog):
     headers = CIMultiDict(("Warning", f'299 - "unknown field \\"status.pools[{n}].note\\""') for n in range(100))
     log_warnings(caplog, "PATCH", "/apis/a/v1/pools", headers, sensitive=False)
     assert [line.partition("warns: ")[2] for line in caplog.messages] == ['unknown field "status.pools[0].note"']
+
+
+def our_client(url):
+    context = {"name": "a", "context": {"cluster": "a"}}
+    cluster = {"name": "a", "cluster": {"server": url}}
+    return connect_from_data(json.dumps({"clusters": [cluster], "contexts": [context]}), "a")
+
+
+@pytest.mark.parametrize("package", [None, *CLIENTS])
+@pytest.mark.parametrize("texts", [[f"f{number}" for number in range(300)], ["x" * 16_500]], ids=["many", "long"])
+async def test_response_with_the_most_warnings_is_read(caplog, package, texts):
+    """When a stored write has 300 warnings, or one of 16 kB, our own client and the caller's should return the response."""
+
+    async def respond(_request):
+        return web.json_response({}, headers=[("Warning", f'299 - "{text}"') for text in texts])
+
+    async with RawTestServer(respond) as server:
+        url = f"http://{server.host}:{server.port}"
+        async with open_client(package, url) if package else our_client(url) as api:
+            assert await request(api, "POST", WIDGETS.path("a"), body={}, timeout=5) == b"{}"
+    assert caplog.text.count("the server warns") == len(texts)

@@ -228,11 +228,11 @@ def test_hidden_duplicate_keeps_the_next_error(item):
 
 
 @pytest.mark.parametrize("stray", ["", '"'])
-def test_thousands_of_repeated_values_are_hidden(stray):
-    """When an error repeats thousands of rejected strings, even after a stray quote, it should hide every one."""
+def test_thousand_repeated_values_are_hidden(stray):
+    """When an error repeats a thousand rejected strings, even after a stray quote, it should hide every one."""
     template = "Invalid value: {0}: {1}is {0}"
-    message = ", a: ".join(template.format(f'"s{number}"', stray) for number in range(5000))
-    hidden = ", a: ".join([template.format("(not shown: the resource is sensitive)", stray)] * 5000)
+    message = ", a: ".join(template.format(f'"s{number}"', stray) for number in range(1000))
+    hidden = ", a: ".join([template.format("(not shown: the resource is sensitive)", stray)] * 1000)
     assert sensitive_error("a", message).causes[0]["message"] == hidden
 
 
