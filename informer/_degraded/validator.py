@@ -181,6 +181,8 @@ def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
     except RecursionError:
         return [Problem((), "", f"nested too deeply for {_name(check)}")]
     except Exception as error:  # noqa: BLE001 - whatever a check raises is about this one object
+        if reason := decode_errors.safe_reason_of(error):
+            return [Problem((), "", reason)]
         hint = "" if isinstance(result, Iterable) else _WHAT_TO_RETURN
         return [Problem((), "", f"{_name(check)} raised {decode_errors.describe_bug(error)}{hint}")]
     if not found or all(isinstance(problem, Problem) for problem in found):

@@ -19,6 +19,7 @@ import msgspec
 from attrs import evolve
 
 from informer._codec import fields, raw_json
+from informer._core.constant_reasons import is_declared_safe
 from informer._core.credential_patterns import mask_message
 from informer._core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt, first_findings
 
@@ -88,6 +89,8 @@ def _paths_start_below_root(problems: Iterable[Problem], error: Exception, raw: 
 
 def describe(error: BaseException) -> str:
     """Return the type and message of an exception, without what `mask_message` removes."""
+    if reason := safe_reason_of(error):
+        return reason
     try:
         message = mask_message(str(error))
     except Exception:  # noqa: BLE001 - any __str__ may raise
@@ -95,10 +98,16 @@ def describe(error: BaseException) -> str:
     return f"{type(error).__name__}: {message}" if message else type(error).__name__
 
 
+def safe_reason_of(error: BaseException) -> str:
+    """Return the message of an exception if it has passed through `safe_reason`, or else an empty string."""
+    message = error.args[0] if error.args else ""
+    return message if isinstance(message, str) and is_declared_safe(message) else ""
+
+
 def describe_bug(error: BaseException) -> str:
     """Describe an exception that may be a bug in the user's code, including the file and line that raised it."""
     location = _raised_at(error)
-    if not location:
+    if not location or safe_reason_of(error):
         return describe(error)
     return f"{excerpt(describe(error), _MAX_BUG_CHARACTERS)} (raised at {location})"
 
@@ -322,6 +331,8 @@ def rejected_argument(error: Exception) -> object:
 def pydantic_message(details: Mapping[str, Any]) -> str:
     """Return the message of one of pydantic's errors. If a validator has raised it, it may quote the validator's input."""
     message = str(details["msg"])
+    if is_declared_safe(own := message.removeprefix("Value error, ").removeprefix("Assertion failed, ")):
+        return own
     return message if details.get("type") == "string_pattern_mismatch" else mask_message(message)
 
 
