@@ -14,7 +14,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from contextlib import suppress
 from string import ascii_lowercase, ascii_uppercase
 from urllib.parse import quote, quote_plus
@@ -53,14 +53,19 @@ class HiddenStrings:
         texts: The hidden strings.
         budget: Pays for the constructor and for `mask`. Both raise `OverBudgetError` once it is spent.
         shown: Words that are never masked, because the object also has them as keys or as values that may be quoted.
+        masked_words: Words that `without_word` has masked in the reasons already, even inside a hidden string.
     """
 
-    def __init__(self, texts: Iterable[str], budget: Budget, shown: Container[str] = ()) -> None:
+    def __init__(
+        self, texts: Iterable[str], budget: Budget, shown: Container[str] = (), masked_words: Collection[str] = ()
+    ) -> None:
         self._budget = budget
         self._shown = shown
         hidden = [text for text in texts if text not in shown]
         budget.spend(steps=sum(map(steps_to_spell, hidden)))
         spellings = {spelling.lower() for text in hidden for spelling in spellings_of(text)}
+        self._with_gaps = {*_with_gaps(spellings, masked_words, budget)}
+        spellings |= self._with_gaps
         budget.spend(steps=sum(spelling.count(r"\n") for spelling in spellings) // 4)
         lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
         self._wholes = spellings | lines
@@ -77,7 +82,8 @@ class HiddenStrings:
         self._budget.spend_on_search(len(self._wholes), len(text))
         folded = text.lower()
         begun = [whole for whole in self._wholes if whole[:MIN_PHRASE_CHARACTERS] in folded and is_distinctive(whole)]
-        for whole in sorted(begun, key=lambda whole: (-len(whole), whole)):
+        # A spelling without its gap would match only up to the gap, so the other goes first.
+        for whole in sorted(begun, key=lambda whole: (whole not in self._with_gaps, -len(whole), whole)):
             self._budget.spend(steps=2 + 3 * text.lower().count(whole[:MIN_PHRASE_CHARACTERS]))
             text = _mask_whole(text, whole)
         characters = [*text]
@@ -125,6 +131,16 @@ def spellings_of(text: str) -> set[str]:
         forms |= {string, repr(string)[1:-1], json.dumps(string)[1:-1], repr(data)[2:-1]}
     # `excerpt` escapes as JSON does, except for quotes and backslashes.
     return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\") for form in forms}
+
+
+def _with_gaps(spellings: Collection[str], words: Collection[str], budget: Budget) -> Iterator[str]:
+    """Yield what `without_word` leaves of each spelling that contains one of the words."""
+    for word in words:
+        for spelling in spellings:
+            budget.spend_on_search(1, len(spelling))
+            if count := spelling.count(word):
+                budget.spend(steps=count + len(spelling) // 10)
+                yield without_word(spelling, word)
 
 
 def steps_to_spell(text: str) -> int:

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from itertools import pairwise
 from typing import Any
 
 from informer._core.constant_reasons import is_constant
-from informer._core.masking import MIN_CHARACTERS, spellings_of
+from informer._core.masking import MIN_CHARACTERS, spellings_of, steps_to_spell
 from informer._core.problems import QUOTES_A_SECRET, SECRET_REASON, Path, Problem, as_secret, concealed, masked_path
 from informer._core.quoting import MASK
+from informer._core.search_budget import Budget, OverBudgetError
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
 _LENGTHS = range(MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
-# Spelling a secret takes 15 µs, and a list can have 200,000.
-_MAX_SECRETS = 10_000
+_STEPS = 200_000  # enough for 9,000 short secrets, or for one that fills an object
 
 
 def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, Any]]) -> list[Problem]:
@@ -31,23 +32,26 @@ def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, A
     """
     steps = {step for problem in problems for step in problem.path}
     paths = set()
-    texts: set[str] = set()
+    values = []
     for path, value in secrets:
         if path and (isinstance(path[-1], str) or path[-1] in steps):  # Most items of a long list have no problem.
             paths.add(masked_path(path))
-        if len(texts) <= _MAX_SECRETS:
-            texts.update(text for text in map(str.strip, _strings(value)) if len(text) >= MIN_CHARACTERS)
-    are_too_many = len(texts) > _MAX_SECRETS
-    search = _Search(() if are_too_many else {spelling for text in texts for spelling in spellings_of(text)})
+        values.append(value)
+    search = None
+    with suppress(OverBudgetError):
+        search = _Search(values, Budget(_STEPS))
 
     def may_quote(reason: str) -> bool:
-        return not is_constant(reason) if are_too_many else search.may_quote(reason)
+        if search is not None:
+            with suppress(OverBudgetError):
+                return search.may_quote(reason)
+        return not is_constant(reason)
 
     def hidden(problem: Problem) -> Problem:
         is_secret = any(problem.path[: n + 1] in paths for n in range(len(problem.path)))
         if is_secret and problem.value not in {"", "null"}:
             return as_secret(problem)
-        if texts and problem.reason != SECRET_REASON and may_quote(problem.reason):
+        if problem.reason != SECRET_REASON and may_quote(problem.reason):
             return concealed(problem, problem.value, QUOTES_A_SECRET)
         return problem
 
@@ -61,12 +65,20 @@ class _Search:
     the text on each side of a mask is searched for the other end.
     """
 
-    def __init__(self, spellings: Collection[str]) -> None:
+    def __init__(self, values: list[Any], budget: Budget) -> None:
+        texts = {text for text in map(str.strip, _strings(values, budget)) if len(text) >= MIN_CHARACTERS}
+        budget.spend(steps=sum(map(steps_to_spell, texts)))
+        spellings = {spelling for text in texts for spelling in spellings_of(text)}
+        self._budget = budget
+        self._size = sum(len(spelling) + 100 for spelling in spellings)
         self._heads = {spelling[:_HEAD_CHARACTERS] for spelling in spellings}
         self._beginnings = {head[:length] for head in self._heads for length in _LENGTHS}
         self._containing = cache(lambda part: [spelling for spelling in spellings if part in spelling])
 
     def may_quote(self, reason: str) -> bool:
+        if not self._heads:
+            return False
+        self._budget.spend(scanned=reason.count(MASK) * self._size)
         if f"{MASK}@" in reason or not self._heads.isdisjoint(_substrings(reason)):
             return True
         sides = pairwise(reason.split(MASK))
@@ -83,10 +95,11 @@ class _Search:
         )
 
 
-def _strings(value: Any) -> Iterator[str]:
+def _strings(value: Any, budget: Budget) -> Iterator[str]:
     if isinstance(value, dict | list):
+        budget.spend(steps=len(value))
         for inner in value.values() if isinstance(value, dict) else value:
-            yield from _strings(inner)
+            yield from _strings(inner, budget)
     elif value is not None and not isinstance(value, bool):
         yield str(value)
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from copy import copy
@@ -25,8 +25,16 @@ from attrs import evolve
 from informer._codec import fields
 from informer._core.constant_reasons import is_constant
 from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
-from informer._core.problems import HIDDEN_KEY, QUOTES_A_SECRET, REFUSED_AS_A_WHOLE, SECRET_REASON, Path, Problem
-from informer._core.quoting import may_quote, may_quote_key, unquoted
+from informer._core.problems import (
+    HIDDEN_KEY,
+    QUOTES_A_SECRET,
+    REFUSED_AS_A_WHOLE,
+    SECRET_REASON,
+    Path,
+    Problem,
+    excerpt,
+)
+from informer._core.quoting import MASK, may_quote, may_quote_key, stripped, unquoted
 from informer._core.search_budget import NOT_SEARCHED, Budget, OverBudgetError
 from informer._degraded import stored_copies
 from informer._degraded.stored_copies import Validate
@@ -41,6 +49,7 @@ _OVER_BUDGET = (
 _STEPS = 600_000  # enough for a word that occurs in each of 20,000 items
 _STEPS_FOR_STATUS = 10_000  # they can only save one validation
 _STEPS_WITHOUT_STATUS = 1_000_000  # for that validation, which is enough for 1 MB in 30,000 nested objects
+_NAME_CHARACTERS = 400  # more than a name has, even if each character is escaped
 _MAX_DEPTH = 32  # each level reads its JSON again
 # Letters and digits, which JSON and a repr spell alike. The other alternatives skip an escape.
 _WORD = re.compile(r"\\u[0-9a-f]{4}|\\x[0-9a-f]{2}|\\[nrt]|%[0-9A-F]{2}|([A-Za-z0-9]+)")
@@ -63,14 +72,30 @@ def without_other_fields(
     """
     suspects = [problem for problem in problems if problem not in harmless]
     traces = {trace for one in suspects for text in _texts(one).values() for trace in _traces(text, one.value)}
+    own_names = _masked_own_names(suspects, raw)
+    traces.update(name.encode(errors="replace").lower() for name in own_names)
     if not traces:
         return problems
     try:
         searched = _without_unquoted_status(raw, traces, suspects, validate)
-        masked = _search(suspects, problems, traces, searched, validate)
+        masked = _search(suspects, problems, traces, own_names, searched, validate)
     except OverBudgetError:
         masked = {problem: _not_searched(problem) for problem in suspects}
     return [masked.get(problem, problem) for problem in problems] if masked else problems
+
+
+def _masked_own_names(suspects: Iterable[Problem], raw: bytes) -> set[str]:
+    """Return the names that problems have masked as their own value.
+
+    Such a name can also be a part of another hidden string, which the reason then repeats with a gap.
+    """
+    paths = [one.path for one in suspects if one.value.startswith(MASK) and MASK in one.reason]
+    if not paths:
+        return set()
+    values = fields.Values(raw)
+    literals = (values.at(path) or b"" for path in paths if values.first_byte(path) == b'"')
+    texts = (unquoted(literal.decode(errors="replace")) for literal in literals)
+    return {stripped(text) for text in texts if may_quote(text) and len(stripped(text)) >= MIN_CHARACTERS}
 
 
 def _without_unquoted_status(
@@ -92,7 +117,12 @@ def _without_unquoted_status(
 
 
 def _search(
-    suspects: Sequence[Problem], problems: Sequence[Problem], traces: Collection[bytes], raw: bytes, validate: Validate
+    suspects: Sequence[Problem],
+    problems: Sequence[Problem],
+    traces: Collection[bytes],
+    own_names: Collection[str],
+    raw: bytes,
+    validate: Validate,
 ) -> dict[Problem, Problem]:
     """Return the masked form of each suspect, or nothing if the object has no trace of them.
 
@@ -107,13 +137,18 @@ def _search(
     if not found:
         return {}
     shown, hidden, doubtful = _classified(found, problems)
-    masked = _masked(suspects, hidden.union(one.text for one in doubtful.values()), shown, budget)
+    masked_words = [excerpt(name, _NAME_CHARACTERS).lower() for name in own_names]
+
+    def masked_with(also_hidden: Iterable[bytes]) -> dict[Problem, Problem]:
+        texts = hidden.union(doubtful[literal].text for literal in also_hidden)
+        return _masked(suspects, HiddenStrings(texts, budget, shown, masked_words).mask if texts else str)
+
+    masked = masked_with(doubtful)
     if doubtful:
-        certain = _masked(suspects, hidden, shown, budget)
+        certain = masked_with(())
         if in_doubt := [one for one in suspects if _texts(masked[one]) != _texts(certain[one])]:
             trials = stored_copies.Trials(doubtful, raw, validate, budget, problem_count=len(problems))
-            quoted = doubtful.keys() - trials.not_quoted_by(in_doubt)
-            masked = _masked(suspects, hidden.union(doubtful[literal].text for literal in quoted), shown, budget)
+            masked = masked_with(doubtful.keys() - trials.not_quoted_by(in_doubt))
     return masked
 
 
@@ -230,11 +265,9 @@ def _classified(found: Iterable[tuple[Path, bytes]], problems: Sequence[Problem]
     return strings
 
 
-def _masked(
-    problems: Sequence[Problem], hidden: Collection[str], shown: Container[str], budget: Budget
-) -> dict[Problem, Problem]:
+def _masked(problems: Sequence[Problem], mask: Callable[[str], str]) -> dict[Problem, Problem]:
     """Return the masked form of each problem."""
-    mask: Callable[[str], str] = cache(HiddenStrings(hidden, budget, shown).mask) if hidden else str
+    mask = cache(mask)  # many problems have the same reason
 
     def masked(problem: Problem) -> Problem:
         changes: dict[str, Any] = {name: new for name, old in _texts(problem).items() if (new := mask(old)) != old}

@@ -76,7 +76,10 @@ def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable
             raise ValueError(f"{name!r} is not a known type; use one of {', '.join([*_PLAIN, *RANGES])}, base64, enum")
         rule, json_type = _rule_for(_plain_rule, _PLAIN[plain]), plain
         expected = "true or false" if plain == "boolean" else _PLAIN[plain]
-    return FieldCheck(path, rule, expected, nullable, expected_types=(json_type,)).allowing(words)
+    is_plain = json_type in {"integer", "number", "boolean"}  # then only the allowed words are valid strings
+    return FieldCheck(path, rule, expected, nullable, expected_types=(json_type,), expected_is_plain=is_plain).allowing(
+        words
+    )
 
 
 @cache

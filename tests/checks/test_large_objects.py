@@ -153,7 +153,7 @@ def test_largest_ordinary_object_is_within_the_limit(check: checks.SchemaCheck, 
 
 def test_too_many_passwords_hide_reasons_without_a_search() -> None:
     """When an object has more passwords than are searched for, it should hide every reason that is not a constant."""
-    passwords = [f"sunflower-{number}" for number in range(secret_values._MAX_SECRETS + 2)]
+    passwords = [f"sunflower-{number}" for number in range(10_000)]
     spec = {"passwords": passwords, "size": 2}
     parts = {"passwords": {"type": "array", "items": TEXT | {"format": "password"}}, "size": {"maximum": 1}}
 

@@ -82,6 +82,23 @@ def test_repeated_string_or_part_is_masked(field, value, reason, masked):
     assert shown(reason, {"it": value}, field=field).replace("https://", "") == masked
 
 
+@pytest.mark.parametrize("name", ["admin", "Größe"])
+@pytest.mark.parametrize("spell", [str, repr, quote_plus])
+@pytest.mark.parametrize("login", ["{} hunter", "hunter {}", "host=db user={} with hunter and {} again"])
+def test_hidden_string_that_contains_the_rejected_name(login, spell, name):
+    """When a reason repeats a hidden string of which its own rejected name is a part, all of it should be masked."""
+    login = login.replace("{}", name)
+    reason = shown(f"cannot use {spell(login)} here", {"user": name, "login": login}, field="user")
+    assert reason.replace("'", "") == "cannot use *** here"
+
+
+def test_name_stays_in_a_reason_unless_it_is_the_problems_own_value():
+    """When a reason names a missing backend, the name should be masked only in the problem whose value it is."""
+    spec = {"backend": "canary", "docs": "https://canary.example.test/a"}
+    assert shown("there is no backend 'canary'", spec) == "there is no backend 'canary'"
+    assert shown("there is no backend 'canary'", spec, field="backend") == "there is no backend '***'"
+
+
 @pytest.mark.parametrize("field", ["it", "port"], ids=["own value", "sibling"])
 @pytest.mark.parametrize("start", ["*...", "**..."])
 def test_string_that_begins_like_a_truncated_mask(field, start):

@@ -6,7 +6,9 @@ import pytest
 import yaml
 
 from informer import Problem, checks, safe_reason
+from informer._core.problems import QUOTES_A_SECRET
 from informer._core.search_budget import NOT_SEARCHED
+from informer._core.secret_values import without_secrets
 from tests.bench.growth_cases import dangling_backends, long_names
 from tests.test_growth import Lines
 
@@ -162,3 +164,12 @@ def test_more_copies_than_trials_start_no_loop():
 
     content = {"metadata": {"name": "a", "annotations": {f"route{n}": f"the backend number {n}" for n in range(30)}}}
     assert writes_until_stable(content, "annotation", check) == (1, [NOT_SEARCHED] * 30)
+
+
+@pytest.mark.parametrize(("count", "masks"), [(50_000, 0), (3000, 90)], ids=["many secrets", "many masks"])
+def test_reasons_are_concealed_if_the_declared_secrets_are_too_many_to_search(count, masks):
+    """When the declared secrets are too many to look for in the reasons, it should keep only a constant reason."""
+    secrets = [(("spec", "keys", n), f"secret-{n}") for n in range(count)]
+    problems = [Problem(("spec", n), "1", f"port {n}" + " ***" * masks) for n in range(99)]
+    *_, last, constant = without_secrets([*problems, Problem(("spec", "x"), "1", safe_reason("is reserved"))], secrets)
+    assert (last.reason, constant.reason) == (QUOTES_A_SECRET, "is reserved")
