@@ -13,7 +13,7 @@ difference between the two is meant. The result is the whole object.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from attrs import Factory, frozen
@@ -130,18 +130,21 @@ def _origins(read: Any, stored: Any) -> dict[int, OldItem]:
 
 def _objects(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance | EncodedDict, Any]]:
     """Yield each instance and each dict, which may be a `TypedDict`, with the stored object that it was read from."""
-    pending = [Position((), {}, read, stored)]
-    while pending:
-        at = pending.pop()
-        pairs: Iterable[OldItem] = ()
-        if isinstance(at.read, list) and isinstance(at.stored, list):
-            if any(isinstance(item, dict | list) for item in at.read):
-                pairs = pair_with_stored(at.read, at.stored)
-        elif isinstance(at.read, EncodedInstance | EncodedDict) and isinstance(at.stored, dict):
-            yield at.read, at.stored
-            fields = with_stored_map_keys(at).read
-            pairs = ((value, at.stored.get(key_in(fields, at.stored, key))) for key, value in fields.items())
-        pending += (Position((), {}, *pair) for pair in pairs if isinstance(pair[0], dict | list))
+    pending = [(read, stored)]
+    for value, stored_value in pending:  # the list grows meanwhile, so that no depth needs recursion
+        if isinstance(value, EncodedInstance | EncodedDict) and isinstance(stored_value, dict):
+            yield value, stored_value
+            pending += _fields(value, stored_value)
+        elif isinstance(value, list) and isinstance(stored_value, list):
+            is_lossless = value == stored_value
+            pending += zip(value, stored_value, strict=True) if is_lossless else pair_with_stored(value, stored_value)
+
+
+def _fields(read: dict[str, Any], stored: dict[str, Any]) -> list[OldItem]:
+    """Return the read and the stored value of each field that is an object or a list."""
+    if not read.keys() <= stored.keys():
+        read = with_stored_map_keys(Position((), {}, read, stored)).read
+    return [(one, stored.get(key_in(read, stored, key))) for key, one in read.items() if isinstance(one, dict | list)]
 
 
 def _is_same(written: Any, read: Any) -> bool:

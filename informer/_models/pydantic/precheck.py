@@ -72,7 +72,7 @@ class Precheck:
         return visited[node]
 
     def _new_type(self, node: Node, visited: dict[Node, Any]) -> Any:
-        if node.fields and node.item:
+        if node.fields and node.item and not node.has_typed_extras:
             return _ONLY_NULL  # a union of a class and a collection
         if node.variants:
             return _ONLY_NULL  # the valid times depend on the class
@@ -97,7 +97,8 @@ class Precheck:
             hints[key] = self._type(value, visited)
             if value.nullable and key not in node.drop_if_null:
                 hints[key] = Union[hints[key], None]  # noqa: UP007 - built at run time
-        hints |= dict.fromkeys(self._ignored_keys.get(node, ()), Raw)
+        undeclared = self._type(node.item, visited) if node.item else Raw
+        hints |= dict.fromkeys(self._ignored_keys.get(node, ()), undeclared)
 
         fields = []
         for n, (key, hint) in enumerate(hints.items()):
