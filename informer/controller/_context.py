@@ -148,16 +148,17 @@ class Context:
                 `lastTransitionTime` are filled in. If you pass any, a `conditions` field in `status` is ignored.
             replace: Give each field in `status` exactly the given value, instead of merging maps. Fields of the status
                 that are not given still stay as they are. For an instance, every declared field counts as given, even
-                a pydantic default that was never set. The only exception is a `conditions` field that is empty, or that
-                you pass on as you read it.
+                a pydantic default that was never set. The exceptions are a `conditions` field that is empty or that you
+                pass on as you read it, and `UNSET` or `MISSING` unless you have assigned it in a status that you read.
 
         Raises:
             ApiError: The server rejected the write or did not respond in time. The status is 409 if the object was
                 deleted and recreated under the same name.
             NotLeaderError: This process has lost the Lease, or may have lost it.
             RuntimeError: This is the context of a singleton. Use `patch_object` there.
-            ValueError: An instance lacks a map key or an omitted default that was read, or it is unclear which stored
-                list item has passed its undeclared fields to one of yours. `replace=True` removes those fields.
+            ValueError: An instance lacks a map key or an omitted default that was read, you have cleared a field that
+                its class then leaves out, or it is unclear which stored list item has passed its undeclared fields to one
+                of yours. `replace=True` removes those fields.
         """
         instead = 'call context.patch_object(resource, name, {"status": …}, subresource="status")'
         resource = self._reconciled("patch_status", instead).resource
