@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from attrs import define, field
 
-from eviction._decide.caught_errors import CaughtError
+from eviction._requeues.caught_errors import CaughtError
 from informer.controller._failures import event_cause, most_serious
 from informer.controller._writes.reconcile_writer import Reconciled
 

@@ -14,9 +14,9 @@ import pytest
 from attrs import Factory, define, evolve
 
 from eviction import BudgetIndex, Deadline, EvictionThrottle, Outcome, PassResults, PodRef, Requeue, evict, evict_node
-from eviction._decide.departures import Departure
-from eviction._decide.lookup_queue import LookupQueue
-from eviction._decide.throttle import records_of
+from eviction._nodes.departures import Departure
+from eviction._nodes.lookup_queue import LookupQueue
+from eviction._throttle.throttle import records_of
 from informer.testing.eviction import budget
 
 from .evicting import EVICTED, OVERLOAD, FakeApi, Response, pod, status

@@ -8,7 +8,7 @@ from attrs import evolve
 from prometheus_client import CollectorRegistry, generate_latest
 
 from eviction import BudgetIndex, Deadline, EvictionMetrics, EvictionThrottle, evict, evict_node
-from eviction._decide import timeouts
+from eviction._throttle import timeouts
 from informer.testing.eviction import budget
 
 from .evicting import BLOCKED, OVERLOAD, FakeApi, pdb_rejection, pod
