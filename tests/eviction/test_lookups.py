@@ -16,7 +16,8 @@ from attrs import Factory, define, evolve
 from eviction import BudgetIndex, Deadline, EvictionThrottle, Outcome, PassResults, PodRef, Requeue, evict, evict_node
 from eviction._nodes.departures import Departure
 from eviction._nodes.lookup_queue import LookupQueue
-from eviction._throttle.throttle import records_of
+from eviction._nodes.memory import Memory
+from eviction._throttle.throttle import parts_of
 from informer.testing.eviction import budget
 
 from .evicting import EVICTED, OVERLOAD, FakeApi, Response, pod, status
@@ -503,7 +504,7 @@ async def test_pod_leaves_the_lookup_queue_with_its_record():
     for number in range(10):
         cluster.add(f"n0-{number}", gone_at=3600)
     await cluster.call(grace_period=0, concurrency=1)
-    queued = [weakref.ref(one) for one in records_of(cluster.throttle).departures.lookup_queue._yielded_at]
+    queued = [weakref.ref(one) for one in parts_of(cluster.throttle).attachment(Memory).lookups._queue._yielded_at]
     await asyncio.sleep(301)
     await cluster.call([], "n1")
     assert (len(queued), any(reference() for reference in queued)) == (9, False)
