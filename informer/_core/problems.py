@@ -34,11 +34,13 @@ A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"
 A_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z"
 A_MICRO_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
 FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
+_EXPECTS_NO_TEXT = re.compile("|".join(["^one of ", "^the format (?:date|duration)", *map(re.escape, sorted(FORMATS))]))
 # How a reason rejects the value of an enum, if the problem says nothing else about the field.
 _NAMES_A_CHOICE = re.compile(
     r"""
         Invalid\ enum\ value\  | Input\ should\ be\ '  # msgspec and pydantic
       | '\ must\ be\ in\  | '\ is\ not\ a\ valid\ [A-Z][a-z]  # attrs and `enum`
+      | \ not\ in\ literal\   # cattrs
       | (?<!not\ )(?<!n't\ ) \b (?:be|use|not|expected) \ one\ of\b  # a check's own words
     """,
     re.VERBOSE,
@@ -212,11 +214,11 @@ class Problem:
 
 def _rules_out_free_text(problem: Problem) -> bool:
     """Return whether a problem says that its field holds a duration, a quantity, a time, an enum, a number or a boolean."""
-    if problem.expected_is_plain or problem.expected.startswith("one of "):
+    if problem.expected_is_plain or _EXPECTS_NO_TEXT.search(problem.expected):
         return True
     if problem.expected_types and {*problem.expected_types} <= {"integer", "number", "boolean"}:
         return True
-    return any(words in problem.expected for words in FORMATS) or _NAMES_A_CHOICE.search(problem.reason) is not None
+    return _NAMES_A_CHOICE.search(problem.reason) is not None
 
 
 def _without_value(reason: str, hidden: str) -> str:

@@ -22,6 +22,7 @@ from informer.checks._crd_schema import SchemaCheck, without_passwords
 from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks, parsed
 from informer.checks._known_bad_keys import KnownBadKeys
 
+_DECODER = -1  # its position among the findings of the checks
 _WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
 
 
@@ -95,7 +96,6 @@ class Validator:
                 refusals[f"{_name(check)} refuses them"] += 1
             problems = self._without_secrets_of_model(problems, obj)
         value: object = obj
-        undecodable: Sequence[Problem] = ()
         if (decode := self.decode) is not None:
             try:
                 value = with_identity_of(obj, decode(obj))
@@ -103,14 +103,14 @@ class Validator:
                 raise
             except UnfitError as error:
                 refusals[f"model={error.model} refuses them"] += 1
-                undecodable = first_findings(error.problems)
-                _merge(problems, undecodable)
+                findings[_DECODER] = first_findings(error.problems)
+                _merge(problems, findings[_DECODER])
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
                 refusals[f"decode={_name(self.decode)} refuses them"] += 1
-                undecodable = first_findings(
+                findings[_DECODER] = first_findings(
                     decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj))
                 )
-                _merge(problems, undecodable)
+                _merge(problems, findings[_DECODER])
                 if secrets := secret_fields.of_decoder(error):
                     problems = secrets.hide(problems, obj.raw)
             else:
@@ -122,7 +122,7 @@ class Validator:
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
         if not problems:
             return value, problems, harmless
-        is_cut_short = any(len(found) > MAX_PROBLEMS for found in (*findings.values(), undecodable))
+        is_cut_short = any(len(found) > MAX_PROBLEMS for found in findings.values())
         return value, _bounded(self._without_passwords(problems, obj), is_cut_short=is_cut_short), harmless
 
     def _checks_to_run(self, obj: KubeObject) -> Iterator[tuple[int, Check]]:

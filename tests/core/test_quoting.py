@@ -63,6 +63,8 @@ def test_name_in_free_text_is_shown_by_its_length(name, types):
         {"expected": "an integer or a duration such as 10m"},
         {"expected": "one of Gold, Iron"},
         {"reason": "must be one of Gold, Iron"},
+        {"reason": "ValueError: 'Glod' is not a valid Tier"},
+        {"reason": "CattrsError: Glod not in literal typing.Literal['Gold', 'Iron']"},
     ],
     ids=str,
 )
