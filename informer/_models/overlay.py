@@ -140,7 +140,7 @@ def _objects(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance | Encoded
             pending += zip(value, stored_value, strict=True) if is_lossless else pair_with_stored(value, stored_value)
 
 
-def _fields(read: dict[str, Any], stored: dict[str, Any]) -> list[OldItem]:
+def _fields(read: dict[str, Any], stored: dict[Any, Any]) -> list[OldItem]:
     """Return the read and the stored value of each field that is an object or a list."""
     if not read.keys() <= stored.keys():
         read = with_stored_map_keys(Position((), {}, read, stored)).read
