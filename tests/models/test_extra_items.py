@@ -1,6 +1,6 @@
 """Classes that give their undeclared keys a type."""
 
-from typing import Never, NoReturn, ReadOnly, TypedDict
+from typing import Annotated, Never, NoReturn, ReadOnly, TypedDict
 
 import pytest
 
@@ -128,3 +128,9 @@ def test_key_in_another_style_is_not_taken_for_an_extra():
     """When an object spells a declared key in another style, it should report it although extras are allowed."""
     model = with_limits("pydantic", TypedDict("Limits", {"maxPods": int}, total=False, extra_items=int))
     assert [one.path_text for one in problems(model, {"limits": {"max_pods": 1}})] == ["limits.max_pods"]
+
+
+def test_typed_extras_may_ask_for_coercion():
+    """When the type of the extras has `Field(strict=False)`, it should coerce their values."""
+    limits = TypedDict("limits", {"cpu": int}, extra_items=Annotated[int, pydantic.Field(strict=False)])  # noqa: UP013
+    assert read(with_limits("pydantic", limits), {"limits": {"cpu": 1, "gpu": "2"}}).limits == GPU
