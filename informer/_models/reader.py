@@ -1,6 +1,6 @@
 """`Reader`: turn an object into an instance of a model, or into the list of fields that make it invalid.
 
-1. Reject an object with so many nested objects that reading it could block the event loop (`_has_too_many_objects`).
+1. Reject an object that is nested so much that reading it could block the event loop (`_enforce_limits`).
 2. Add `apiVersion` and `kind` if the model declares them, because list items may lack them (`_with_type_meta`).
 3. Try the fast path, which is generated on first use and again whenever the slow path has learned a new key.
 4. If the fast path raises, read the object with the model's shape, which has the final word and names the problems.
@@ -25,16 +25,22 @@ from informer._models.class_shape import ClassShape
 from informer._models.classes import is_generated
 from informer._models.expected import LazyProblem
 from informer._models.hints import ShapeBuilder
+from informer._models.positions import is_recursive
 from informer._models.pydantic.models import PydanticShape
 from informer._models.pydantic.schemas import classes_in
 from informer._models.secret_fields import SecretFields
 from informer._models.shapes import Shape
 
 _METADATA_ONLY_KEYS = frozenset({"apiVersion", "kind", "metadata"})
-MAX_NESTED_OBJECTS = 100_000
-"""How many JSON objects a valid object may contain outside `metadata`. Each may be tried with every class of a union."""
-_BYTES_OF_MAX_OBJECTS = MAX_NESTED_OBJECTS * len(b"{},")
+
+# Each nested object may be tried with every class of a union, and each level of a recursive class scans its JSON again.
+_MAX_NESTED_OBJECTS = 100_000
+_LARGE_BYTES = 300_000  # a smaller object has no room for that many `{},`
+_MAX_DEPTH_IF_LARGE = 64
 _TOO_MANY_OBJECTS = constant("has more than 100,000 nested objects outside metadata, which is the limit for a model")
+_TOO_DEEP = constant(
+    "has more than 300 kB and more than 64 levels of nesting, which is the limit for a recursive model"
+)
 
 
 class UnfitError(ValueError):
@@ -144,8 +150,8 @@ class Reader[T]:
         Raises:
             UnfitError: The object is invalid for the model.
         """
-        if len(obj.raw) > _BYTES_OF_MAX_OBJECTS and _has_too_many_objects(obj.raw):
-            raise UnfitError(self.name, [Problem((), "", _TOO_MANY_OBJECTS)])
+        if len(obj.raw) > _LARGE_BYTES:
+            self._enforce_limits(obj.raw)
         raw = self._with_type_meta(obj.raw) if self._type_meta else obj.raw
         if isinstance(self._shape, ClassShape):  # a pydantic shape has a fast path of its own
             fast_path = self._fast_path or self._generate_fast_path()
@@ -159,6 +165,16 @@ class Reader[T]:
             problems = [build() for build in first_findings(found)]
             raise UnfitError(self.name, self.secret_fields.hide(problems, raw) if self.secret_fields else problems)
         return instance
+
+    def _enforce_limits(self, raw: bytes) -> None:
+        if self._is_recursive and brackets.deeper_than(_MAX_DEPTH_IF_LARGE, raw):
+            raise UnfitError(self.name, [Problem((), "", _TOO_DEEP)])
+        if _has_too_many_objects(raw):
+            raise UnfitError(self.name, [Problem((), "", _TOO_MANY_OBJECTS)])
+
+    @cached_property
+    def _is_recursive(self) -> bool:
+        return is_recursive(self._shape)
 
     @cached_property
     def secret_fields(self) -> SecretFields | None:
@@ -202,11 +218,11 @@ def trial_reader(resource: Resource, model: type) -> Reader[Any]:
 
 
 def _has_too_many_objects(raw: bytes) -> bool:
-    """Return whether an object exceeds `MAX_NESTED_OBJECTS`. `metadata` is exempt, as `managedFields` has a `{}` per field."""
-    if raw.count(b"{") <= MAX_NESTED_OBJECTS:
+    """Return whether an object exceeds the limit. `metadata` is exempt, because `managedFields` has a `{}` per field."""
+    if raw.count(b"{") <= _MAX_NESTED_OBJECTS:
         return False
     exempt = brackets.count_objects(fields.value_at(raw, ("metadata",)) or b"") + 1  # and the object itself
-    return brackets.count_objects(raw) - exempt > MAX_NESTED_OBJECTS
+    return brackets.count_objects(raw) - exempt > _MAX_NESTED_OBJECTS
 
 
 def _top_level_keys(shape: Shape, model: type) -> tuple[list[str], list[str]]:

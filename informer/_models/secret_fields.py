@@ -19,16 +19,10 @@ from attrs import frozen
 from informer._core.problems import Path, Problem, as_secret
 from informer._core.secret_values import without_secrets
 from informer._models import classes
-from informer._models.class_shape import ClassShape
-from informer._models.converters import Converted
 from informer._models.hints import ShapeBuilder
+from informer._models.positions import Position, members_of, readers_of
 from informer._models.pydantic import schemas as pydantic_schemas
-from informer._models.pydantic.models import PydanticShape
 from informer._models.pydantic.nodes import Node, NodeTree
-from informer._models.shapes import Collection, LeafKeyedMap, Shape
-from informer._models.unions import alternatives
-
-type _Position = Shape | Node
 
 _OUR_PACKAGE = __name__.partition(".")[0]
 
@@ -42,20 +36,20 @@ class SecretFields:
         at_any_depth: The classes may describe any part of an object, and not only the whole.
     """
 
-    roots: frozenset[_Position]
+    roots: frozenset[Position]
     at_any_depth: bool = False
 
     @classmethod
-    def of(cls, root: _Position) -> SecretFields | None:
+    def of(cls, root: Position) -> SecretFields | None:
         """Return the secret fields at or below a position, or None if it has none."""
-        seen: set[_Position] = set()
+        seen: set[Position] = set()
         pending = [root]
         while pending:
-            for position in _readers(pending.pop()):
+            for position in readers_of(pending.pop()):
                 if position in seen:
                     continue
                 seen.add(position)
-                for member, is_secret in _members(position, None):
+                for member, is_secret in members_of(position, None):
                     if is_secret:
                         return cls(frozenset({root}))
                     pending.append(member)
@@ -68,15 +62,15 @@ class SecretFields:
         except ValueError, RecursionError:
             return [as_secret(problem) if problem.value else problem for problem in problems]
 
-    def _secrets(self, positions: Iterable[_Position], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
+    def _secrets(self, positions: Iterable[Position], value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
         """Yield the path and value of each secret field in an object or list. In a union, one class that says so is enough."""
-        readers = {reader for position in positions for reader in _readers(position)}
+        readers = {reader for position in positions for reader in readers_of(position)}
         has_secret_extras = any(isinstance(reader, Node) and reader.has_secret_extras for reader in readers)
         for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
             is_container = isinstance(inner, dict | list)
             if isinstance(step, int) and not (is_container or has_secret_extras):
                 continue  # an item of a list is no field
-            members = [member for reader in readers for member in _members(reader, step)]
+            members = [member for reader in readers for member in members_of(reader, step)]
             if any(is_secret for _, is_secret in members):
                 yield (*path, step), inner
             elif is_container and inner:
@@ -129,31 +123,3 @@ def _of_class(cls: type) -> SecretFields | None:
     except Exception:  # noqa: BLE001 - the class may have any type that only the decoder can read
         return None
     return SecretFields.of(root)
-
-
-def _readers(position: _Position | None) -> Sequence[_Position]:
-    """Return the positions behind unions and wrappers that read the same JSON value."""
-    match position:
-        case None:
-            return []
-        case Converted(declared=inner) | LeafKeyedMap(with_string_keys=inner) | PydanticShape(root=inner):
-            return _readers(inner)
-        case Shape() if (branches := alternatives(position)) != [position]:
-            return [reader for branch in branches for reader in _readers(branch)]
-        case _:
-            return [position]
-
-
-def _members(position: _Position, step: str | int | None) -> Iterator[tuple[_Position, bool]]:
-    """Yield the position of the member at a key or index, or of all members for None, and whether it is secret."""
-    if isinstance(position, ClassShape):
-        for field in position.fields if step is None else position.spelled_like(str(step)):
-            yield field.shape, field.attribute.is_secret
-    if isinstance(position, Node):
-        for key, node in position.fields.items():
-            if step in {None, key}:
-                yield node, key in position.secret_keys
-        if position.has_secret_extras and step not in position.fields:
-            yield position, True
-    if isinstance(position, Collection | Node) and position.item:
-        yield position.item, False

@@ -240,7 +240,14 @@ class Collection(Shape):
             return None
 
         values = {}
+        decode = self.item.decode if type(self.item) is Plain else None
         for key, step, part in self._entries(parts):
+            if decode:  # a valid scalar needs no path, which halves the time for a long list
+                try:
+                    values[key] = decode(bytes(part))
+                    continue
+                except msgspec.MsgspecError, UnicodeDecodeError:
+                    pass
             values[key] = self.item.read(bytes(part), (*path, step), problems)
             if len(problems) > MAX_PROBLEMS:
                 break

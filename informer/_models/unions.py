@@ -23,7 +23,7 @@ type _Outcome = tuple[Any, list[LazyProblem]]
 
 _CONTAINER_TYPES = {b"{": "object", b"[": "array"}
 _FIRST_BYTES: Mapping[JsonType, bytes] = {"string": b'"', "number": b"-0123456789", "boolean": b"tf"}
-_outcomes: ContextVar[dict[tuple[Shape, Path, bytes], _Outcome]] = ContextVar("outcomes of unions")
+_outcomes: ContextVar[dict[tuple[tuple[Shape, ...], Path, bytes], _Outcome]] = ContextVar("outcomes of unions")
 """What nested unions have already read. It exists only while the outermost union is being read."""
 
 
@@ -135,7 +135,7 @@ class UntaggedUnion(Shape):
                 candidates = [branch for branch in candidates if branch not in ruled_out] or candidates
         if len(candidates) == 1:
             return candidates[0].read(raw, path, problems)
-        value, found = self._read_memoized(candidates, raw, path)
+        value, found = _read_memoized(candidates, raw, path)
         problems += found
         return value
 
@@ -168,20 +168,6 @@ class UntaggedUnion(Shape):
         likeliest = min((failures[branch] for branch in candidates), key=len)
         return self.expected.problem(raw, path, likeliest[0]().reason)
 
-    def _read_memoized(self, branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
-        """Try the branches, unless this union has already read this value.
-
-        Each branch reads the nested unions again. In a recursive class, the work would double with every level.
-        """
-        outcomes = _outcomes.get({})
-        token = _outcomes.set(outcomes)
-        try:
-            if (self, path, raw) not in outcomes:
-                outcomes[self, path, raw] = _first_valid(branches, raw, path)
-            return outcomes[self, path, raw]
-        finally:
-            _outcomes.reset(token)
-
 
 def alternatives(shape: Shape) -> Sequence[Shape]:
     """Return the shapes behind unions, aliases and `| None` that are given the same JSON value as `shape`."""
@@ -194,6 +180,22 @@ def alternatives(shape: Shape) -> Sequence[Shape]:
             return alternatives(inner)
         case _:
             return [shape]
+
+
+def _read_memoized(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
+    """Try the branches, unless a union of the same branches has already read this value.
+
+    Each branch reads the nested unions again. In a recursive class, the work would double with every level.
+    """
+    outcomes = _outcomes.get({})
+    token = _outcomes.set(outcomes)
+    try:
+        key = (tuple(branches), path, raw)
+        if key not in outcomes:
+            outcomes[key] = _first_valid(branches, raw, path)
+        return outcomes[key]
+    finally:
+        _outcomes.reset(token)
 
 
 def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:

@@ -40,6 +40,7 @@ from informer._models.spelling import fold, warn_of_timedelta
 from informer._models.tags import Outline, Tag
 
 _MAX_ERRORS = 30 * MAX_PROBLEMS  # one problem can stand for the errors of all the branches of a union
+_MAX_BYTES_FOR_MORE_ERRORS = 100_000  # asking strict mode about an invalid object doubles its cost
 _BYTES_FOR_TRIALS = 6_000_000  # a trial validates the whole object again
 _UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
 
@@ -139,7 +140,8 @@ class PydanticShape(Shape):
             normalized = bytes(Normalizer(self._precheck, rejected_keys).normalize(self.root, Raw(raw), ()))
             value, errors = self._validate(normalized)
 
-        if normalizer.suspects and len(errors) < _MAX_ERRORS:
+        is_large_and_invalid = bool(errors) and len(normalized) > _MAX_BYTES_FOR_MORE_ERRORS
+        if normalizer.suspects and not is_large_and_invalid:
             errors = self._with_coercion_errors(errors, normalized, normalizer.suspects)
 
         overlooked: list[tuple[Path, LazyProblem]] = []

@@ -1,0 +1,60 @@
+"""Walk the positions of a model in the same way, whether our shapes or pydantic's nodes describe them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from informer._models.class_shape import ClassShape
+from informer._models.converters import Converted
+from informer._models.pydantic.models import PydanticShape
+from informer._models.pydantic.nodes import Node
+from informer._models.shapes import Collection, LeafKeyedMap, Shape
+from informer._models.unions import alternatives
+
+type Position = Shape | Node
+
+
+def readers_of(position: Position | None) -> Sequence[Position]:
+    """Return the positions behind unions and wrappers that read the same JSON value."""
+    match position:
+        case None:
+            return []
+        case Converted(declared=inner) | LeafKeyedMap(with_string_keys=inner) | PydanticShape(root=inner):
+            return readers_of(inner)
+        case Shape() if (branches := alternatives(position)) != [position]:
+            return [reader for branch in branches for reader in readers_of(branch)]
+        case _:
+            return [position]
+
+
+def members_of(position: Position, step: str | int | None) -> Iterator[tuple[Position, bool]]:
+    """Yield the position of the member at a key or index, or of all members for None, and whether it is secret."""
+    if isinstance(position, ClassShape):
+        for field in position.fields if step is None else position.spelled_like(str(step)):
+            yield field.shape, field.attribute.is_secret
+    if isinstance(position, Node):
+        for key, node in position.fields.items():
+            if step in {None, key}:
+                yield node, key in position.secret_keys
+        if position.has_secret_extras and step not in position.fields:
+            yield position, True
+    if isinstance(position, Collection | Node) and position.item:
+        yield position.item, False
+
+
+def is_recursive(root: Position) -> bool:
+    """Return whether a position at or below `root` contains itself, so that the model reads JSON of any depth."""
+    entered: set[Position] = set()
+    left: set[Position] = set()
+
+    def leads_to_cycle(position: Position) -> bool:
+        if position in entered:
+            return position not in left
+        entered.add(position)
+        below = [reader for member, _ in members_of(position, None) for reader in readers_of(member)]
+        if any(map(leads_to_cycle, below)):
+            return True
+        left.add(position)
+        return False
+
+    return any(map(leads_to_cycle, readers_of(root)))
