@@ -16,6 +16,7 @@ import pytest
 
 from informer.testing import run
 from tests.bench import growth_cases as jobs
+from tests.bench import growth_models as models
 from tests.bench import growth_rejections as rejections
 
 
@@ -77,6 +78,13 @@ CASES = {
         Case(jobs.reason_like_each_route, 6_000),
         Case(jobs.reasons_like_each_line, 100),
         Case(jobs.reason_beside_login_prefixes, 49_000),
+        Case(models.numbers_in_union, 75_000),
+        Case(models.undeclared_keys, 12_500),
+        Case(models.objects_in_union, 9_999),
+        Case(models.distinct_quantities, 16_000),
+        Case(models.invalid_durations_with_pydantic, 30_000),
+        Case(models.missing_fields_with_pydantic, 9_999),
+        Case(models.deep_recursive_union, 75_000),
         Case(jobs.valid_objects, 1_000),
         Case(jobs.invalid_objects, 1_000),
         Case(jobs.oversized_response, 60, PeakMemory),
