@@ -321,13 +321,6 @@ def pydantic_errors(error: Any) -> list[Any]:
     return entries
 
 
-def rejected_argument(error: Exception) -> object:
-    """Return the name of the first argument that the constructor of a pydantic dataclass has rejected, or None."""
-    if not type(error).__module__.startswith("pydantic_core") or not hasattr(error, "errors"):
-        return None
-    return next(iter(pydantic_errors(error)[0]["loc"]), None)
-
-
 def pydantic_message(details: Mapping[str, Any]) -> str:
     """Return the message of one of pydantic's errors. If a validator has raised it, it may quote the validator's input."""
     message = str(details["msg"])

@@ -61,6 +61,8 @@ class LabelSelector(
     A lister takes it as `label_selector`, and `str()` returns kubectl's syntax. An empty selector matches everything.
     So does `label_selector=None`, so check an optional attribute for None before you pass it.
 
+    To replace a stored selector, use `context.edit` or `context.apply`. A merge patch merges it with the old one.
+
     Attributes:
         match_labels: The labels that an object must have, as a read-only mapping.
         match_expressions: Further requirements, each with a `key`, an `operator` and `values`. The constructor also

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import attrs
@@ -146,58 +147,66 @@ _CHOICE_TYPES = (str, int, float, Decimal, timedelta, enum.Enum)
 def of_attrs(field: attrs.Attribute[Any], argument: object, path: Path) -> Limit | None:
     """Return a limit of an attribute's validators that the constructor's argument for it violates.
 
-    Only the validators of attrs itself are run. Their classes are private, so if attrs changes them, nothing is found.
+    The validators of attrs itself are run again. Their classes are private, so if attrs changes them, nothing is found.
     """
     with suppress(Exception):  # the converter may be what has rejected the argument
         converter: Any = field.converter
-        return _violated(field.validator, field, converter(argument) if converter else argument, path)
+        return _violated(field.validator, field, [converter(argument) if converter else argument], path)
     return None
 
 
-def _violated(validator: Any, field: attrs.Attribute[Any], value: Any, path: Path) -> Limit | None:
-    """Walk through the validators that combine others, and return the first violated limit that can be described."""
+def _violated(validator: Any, field: attrs.Attribute[Any], values: list[Any], path: Path) -> Limit | None:
+    """Walk through the validators that combine others, and return the first limit that one of the values violates."""
     if not type(validator).__module__.startswith("attr."):
         return None
 
-    def check(inner: object) -> Limit | None:
-        return _violated(inner, field, value, path)
+    def check(inner: object, values: list[Any] = values) -> Limit | None:
+        return _violated(inner, field, values, path)
 
-    def check_each(part: str, inner: object, parts: Iterable[object]) -> Limit | None:
-        limit = _first(_violated(inner, field, one, (*path, 0)) for one in parts)
+    def check_each(part: str, inner: object, containers: Iterable[Any]) -> Limit | None:
+        limit = _violated(inner, field, [*chain.from_iterable(containers)], (*path, 0))
         return limit and limit.for_each(part)
 
     match type(validator).__name__:
         case "_AndValidator":
             return _first(map(check, validator._validators))
         case "_OrValidator":
-            return _any_of([*map(check, validator.validators)])
+            rejected = [*islice((value for value in values if _rejects(validator, field, [value])), 1)]
+            return _any_of(check(inner, rejected) for inner in validator.validators)
         case "_OptionalValidator":
-            return None if value is None else check(validator.validator)
+            return check(validator.validator, [value for value in values if value is not None])
         case "_DeepIterable":
-            return check(validator.iterable_validator) or check_each("item", validator.member_validator, value)
+            return check(validator.iterable_validator) or check_each("item", validator.member_validator, values)
         case "_DeepMapping":
             return (
                 check(validator.mapping_validator)
-                or check_each("key", validator.key_validator, value)
-                or check_each("value", validator.value_validator, value.values())
+                or check_each("key", validator.key_validator, values)
+                or check_each("value", validator.value_validator, (value.values() for value in values))
             )
+    return _declared_by(validator, path) if _rejects(validator, field, values) else None
+
+
+def _rejects(validator: Any, field: attrs.Attribute[Any], values: Iterable[object]) -> bool:
     try:
-        validator(None, field, value)
+        for value in values:
+            validator(None, field, value)
     except ValueError:
-        return _declared_by(validator, path)
+        return True
     except TypeError:
-        return None  # the limit does not apply to a value of this type
-    return None
+        return False  # the limit does not apply to a value of this type
+    return False
 
 
 def _first(limits: Iterable[Limit | None]) -> Limit | None:
     return next(filter(None, limits), None)
 
 
-def _any_of(alternatives: list[Limit | None]) -> Limit | None:
-    limits = [*filter(None, alternatives)]
-    if len(limits) < len(alternatives):
-        return None  # one of them is met, or cannot be described
+def _any_of(alternatives: Iterable[Limit | None]) -> Limit | None:
+    limits = []
+    for limit in alternatives:
+        if limit is None:
+            return None  # this one is met, or cannot be described
+        limits.append(limit)
     return Limit(" or ".join(limit.words for limit in limits), any(limit.has_choices for limit in limits))
 
 

@@ -14,13 +14,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
+from functools import partial
 from typing import Annotated, Any, Literal, Optional, get_args, get_origin
 
 import msgspec
 from attrs import define, field
 from msgspec import Raw
 
-from informer._core.problems import MAX_PROBLEMS, JsonType, Path
+from informer._core.problems import MAX_PROBLEMS, JsonType, Path, Problem
+from informer._models import limits
 from informer._models.expected import Expected, LazyProblem
 from informer._models.fast_path import RAW_NULL, FastPath
 from informer._models.leaves import LeafType
@@ -92,8 +94,17 @@ class Shape:
         try:
             return decode(raw)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            problems.append(self.expected.lazy_problem(raw, path, str(error)))
+            problems.append(partial(self._decode_problem, raw, path, str(error)))
             return None
+
+    def _decode_problem(self, raw: bytes, path: Path, reason: str) -> Problem:
+        if limit := self._violated_meta(raw):
+            return self.expected.rule_problem(raw, path, reason, limit)
+        return self.expected.problem(raw, path, reason)
+
+    def _violated_meta(self, _raw: bytes) -> limits.Limit | None:
+        """Return the limit of a `msgspec.Meta` for which the shape's decoder rejects a value, if there is one."""
+        return None
 
 
 @define(eq=False)
@@ -113,6 +124,9 @@ class Plain(Shape):
 
     def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         return self._decode(self.decode, raw, path, problems)
+
+    def _violated_meta(self, raw: bytes) -> limits.Limit | None:
+        return limits.of_msgspec(self.hint, raw)
 
     def fast_path(self, visited: FastPaths) -> FastPath:
         if self.hint is Raw:
@@ -254,6 +268,9 @@ class Collection(Shape):
         if len(problems) > problems_before:
             return None
         return self.container(values if self._is_map else values.values())
+
+    def _violated_meta(self, raw: bytes) -> limits.Limit | None:
+        return limits.of_msgspec(self._msgspec_type(Raw), raw)
 
     def _entries(self, parts: Any) -> Iterator[tuple[Any, str | int, Raw]]:
         """Yield the index or decoded key of each entry, its step in a field path, and its JSON."""

@@ -15,6 +15,7 @@ from msgspec import Raw
 from informer._core.problems import JsonType, Path, Problem
 from informer._models.class_shape import ClassShape
 from informer._models.expected import LazyProblem
+from informer._models.limits import Limit
 from informer._models.shapes import Collection, Deferred, Nullable, Shape, split_array, split_object
 from informer._models.spelling import missing_field
 from informer._models.tags import Selector
@@ -161,12 +162,17 @@ class UntaggedUnion(Shape):
 
     def _problem_of_all_branches(self, failures: dict[Shape, list[LazyProblem]], raw: bytes, path: Path) -> Problem:
         """Return the problem for a value that no branch accepts. A branch for its JSON type has the likeliest reason."""
-        candidates = [branch for branch in self.branches if _takes_scalar(branch, raw)] or self.branches
+        candidates = [branch for branch in self.branches if branch.expected.has_type_of(raw)] or self.branches
         for branch in candidates:
             if branch not in failures:  # it was skipped
                 branch.read(raw, path, failures.setdefault(branch, []))
-        likeliest = min((failures[branch] for branch in candidates), key=len)
-        return self.expected.problem(raw, path, likeliest[0]().reason)
+        found = {branch: failures[branch][0]() for branch in candidates}
+        reason = found[min(candidates, key=lambda branch: len(failures[branch]))].reason
+        if all(problem.expected == branch.expected.words for branch, problem in found.items()):
+            return self.expected.problem(raw, path, reason)
+        # A branch has found the right type and a violated limit, so the branches for other types are not mentioned.
+        words = " or ".join(dict.fromkeys(problem.expected for problem in found.values() if problem.expected))
+        return self.expected.rule_problem(raw, path, reason, Limit(words))
 
 
 def alternatives(shape: Shape) -> Sequence[Shape]:
@@ -208,13 +214,3 @@ def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
             return value, []
         failures.append(problems)
     return None, min(failures, key=len)
-
-
-def _takes_scalar(branch: Shape, raw: bytes) -> bool:
-    """Return whether the JSON is a string or a number, and the branch accepts some values of that type."""
-    types = branch.expected.types
-    if raw.startswith(b'"'):
-        return "string" in types
-    if raw.removeprefix(b"-").isdigit():
-        return "integer" in types or "number" in types
-    return raw[-1:].isdigit() and "number" in types
