@@ -222,8 +222,13 @@ def _fails_alike(decode: Decode, error: Exception, raw: bytes) -> bool:
     try:
         decode(raw)
     except Exception as again:  # noqa: BLE001 - a different error only means "no"
-        return str(again) == str(error)
+        # The message of a pydantic error lists all its entries, which takes a second for 750,000.
+        return _error_count(again) == _error_count(error) and str(again) == str(error)
     return False
+
+
+def _error_count(error: Any) -> int:
+    return int(error.error_count()) if hasattr(error, "error_count") else 1
 
 
 def _resolve_path(

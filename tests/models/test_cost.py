@@ -122,6 +122,26 @@ def test_decoder_errors_are_converted_up_to_the_101st(library, built):
     assert [problem.path for problem in validate(holding(["a:"] * 100))[1]] == [("it", n) for n in range(100)]
 
 
+def test_long_error_of_a_decoder_is_not_formatted():
+    """When a decoder is called again to confirm a path, it should not format an error that has more entries."""
+
+    class ListedError(ValueError):
+        def error_count(self):
+            return len(self.args)
+
+        def errors(self):
+            return [{"type": "int_type", "loc": ("it", n), "msg": "no"} for n in self.args]
+
+        __str__ = mock.Mock(return_value="all entries")
+
+    def decode(raw):
+        raise ListedError(0)
+
+    (first, _) = decode_errors.problems_of(ListedError(0, 1), holding([{"it": 1}, 2]).raw, decode)
+    assert first.path == ("it", 0)
+    assert not ListedError.__str__.called
+
+
 def test_pydantic_keeps_no_exception_for_an_invalid_duration():
     """When pydantic rejects many durations, it should hold no exception with a traceback for each."""
     with pytest.raises(ValueError, match="Value error, not a duration") as caught:
