@@ -78,27 +78,30 @@ async def test_each_format_gives_its_reason(server, check, value, reason):
 
 
 def own_check(reason, **options):
-    return lambda _obj: [Problem(("spec", "ttl"), '"soon"', reason, "a time", **options)]
+    return lambda _obj: [Problem(("spec", "ttl"), '"3weeks"', reason, "a time", **options)]
 
 
 @pytest.mark.parametrize(
     ("check", "summary"),
     [
         (checks.FieldCheck("spec.ttl", bytes.decode, "a time"), "spec.ttl is invalid (expected: a time)"),
-        (own_check("soon is wrong", expected_is_constant=True), "spec.ttl is invalid (expected: a time)"),
-        (own_check("not a duration: missing unit in soon"), "spec.ttl is invalid (the operator's log has the reason)"),
+        (own_check("3weeks is wrong", expected_is_constant=True), "spec.ttl is invalid (expected: a time)"),
+        (
+            own_check("not a duration: missing unit in 3weeks"),
+            "spec.ttl is invalid (the operator's log has the reason)",
+        ),
         (lambda obj: int(obj["spec"]["ttl"]), "the operator's log has the reason"),
     ],
     ids=["FieldCheck", "expected_is_constant", "extended constant", "exception"],
 )
 async def test_reason_of_the_program_is_not_shown(server, check, summary):
     """When a reason is no constant of the library, it should be left out, because it may quote the value."""
-    server.create(WEBSITES, website(ttl="soon"))
+    server.create(WEBSITES, website(ttl="3weeks"))
     entry, message = await described(server, namespace="shop", checks=[check])
-    assert "soon" in entry.summary
+    assert "3weeks" in entry.summary
     assert entry.safe_summary == summary
     assert summary in message
-    assert "soon" not in message
+    assert "3weeks" not in message
 
 
 async def test_sensitive_resource_gives_no_reason():
