@@ -118,6 +118,18 @@ def test_timeout_is_reported_once(clock, caplog):
     assert (caplog.messages, timeouts_of(registry)) == ([SENTENCE, f"{SENTENCE}; time is up"], 1)
 
 
+async def test_timeout_after_evict_node_names_the_pods(throttle, clock, caplog):
+    """When `evict_node` has seen the deadline first, it should keep the message until no pod remains."""
+    api, deadline = FakeApi({"web-0": pdb_rejection()}), Deadline.since(START, 15, now=START, clock=clock)
+    for _ in range(2):
+        await evict_node(api, "n1", [WEB], throttle=throttle, deadline=deadline)
+        clock.advance(40)
+    assert throttle.timed_out("n1", deadline)
+    assert (caplog.messages, throttle.message("n1")) == ([SENTENCE, f"{SENTENCE}; time is up"], SENTENCE)
+    await evict_node(api, "n1", [], throttle=throttle, deadline=deadline)
+    assert throttle.message("n1") == ""
+
+
 @pytest.mark.parametrize("exporter", ["registry", "metrics", "both"])
 def test_each_drain_of_a_node_counts(clock, caplog, exporter):
     """When three drains of one node time out, it should count three, however the throttle's metrics are exported."""
