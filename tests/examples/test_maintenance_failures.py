@@ -132,3 +132,13 @@ async def test_owner_sees_an_invalid_maintenance_and_its_repair(operator):
         assert await accepted("1h") == ("Accepted", "True", False)
         assert await accepted("1") == ("Accepted", "False", True)
         assert await accepted("2h") == ("Accepted", "True", False)
+
+
+@pytest.mark.parametrize("answer", [FORBIDDEN, faults.status_answer(404, "NotFound", "not found")], ids=["RBAC", "CRD"])
+async def test_nodes_are_drained_without_the_status_of_a_maintenance(operator, answer):
+    """When the status of a Maintenance cannot be written, it should report that failure, and still drain the nodes."""
+    operator.server.faults.add(match("patch", operator.program.MAINTENANCES, subresource="status"), answer, times=None)
+    async with operator.running():
+        await asyncio.sleep(60)
+        assert (operator.state("n0"), operator.state("n1"), operator.gauge("failing_keys")) == ("Drained", "Drained", 0)
+        assert operator.registry.get_sample_value("informer_failing_keys", {"controller": "maintenances"}) == 1
