@@ -76,10 +76,12 @@ def _pool(name: str, timeout: str) -> dict[str, Any]:
 
 
 async def _typed_client(api: ApiClient, screen: Screen) -> None:
-    from kubernetes_asyncio.client import CustomObjectsApi  # noqa: PLC0415 - the import takes 0.3 s and 72 MB
+    from informer._client.generated_package import client  # noqa: PLC0415 - imports aiohttp
 
     await screen.scene("A typed client decodes the whole list, or nothing")
-    listed = await CustomObjectsApi(api).list_cluster_custom_object(NODEPOOLS.group, NODEPOOLS.version, "nodepools")
+    listed = await client.CustomObjectsApi(api).list_cluster_custom_object(
+        NODEPOOLS.group, NODEPOOLS.version, "nodepools"
+    )
     try:
         timeouts = [parse_duration(pool["spec"]["nodeDrainTimeout"]) for pool in listed["items"]]
     except ValueError as error:

@@ -114,8 +114,8 @@ class Manager:
             requests through it once the program has read `manager.api` or `factory.api_client`.
         lazy_api: If True and no `api` is passed, the `ApiClient` is only created when `manager.api` or
             `factory.api_client` is first read. An operator that reads neither, and does not use the `gcp` auth
-            provider, never imports kubernetes-asyncio, and starts in about half the memory. That import blocks the
-            event loop, so if your operator does need the client, read `manager.api` before `run()`, or leave this False.
+            provider, never imports kubernetes-asyncio. That saves about 3 MB, because the package's generated modules
+            are loaded on first use in either case.
         host: The address on which the HTTP server listens, such as "127.0.0.1", or None for every interface. A
             kubelet cannot probe a pod's own loopback address, so keep the default in an ordinary pod. With
             `hostNetwork` it can, if you also set each probe's `httpGet.host`.

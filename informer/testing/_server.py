@@ -235,15 +235,15 @@ class FakeApiServer(FakeCluster):
         Raises:
             RuntimeError: The server has no port yet because it has not been started.
         """
-        from kubernetes_asyncio.client import ApiClient, Configuration  # noqa: PLC0415  # slow import: 0.3 s, 72 MB
+        from informer._client import generated_package  # noqa: PLC0415 - imports aiohttp
 
-        configuration = Configuration(host=self.url)
+        configuration = generated_package.client.Configuration(host=self.url)
         # By default, each new connection pool loads all system CA certificates, which blocks the loop for 30 ms. During
         # an outage, leader election creates a pool every two seconds. A single dummy CA avoids that cost.
         configuration.ssl_ca_cert = str(Path(__file__).with_name("authority.pem"))
         if token is not None:
             configuration.api_key = {"BearerToken": f"Bearer {token}"}
-        client = ApiClient(configuration)
+        client = generated_package.client.ApiClient(configuration)
         # A proxy from the environment could not reach this server, and aiohttp looks for one in a thread, which makes
         # the order of requests random. Older releases of kubernetes-asyncio have no setting for this.
         configuration.trust_env = client.rest_client.pool_manager._trust_env = False

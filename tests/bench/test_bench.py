@@ -26,6 +26,7 @@ import tests.bench.__main__
 from informer import KubeObject
 from tests.bench import bare_reader, chart, models, page, peers, process, reads, report, runs, worker
 from tests.bench.objects import FIRST_VERSION, PODS, PODS_METADATA, PODS_PROTOBUF, WORKLOADS, name, namespace, uid
+from tests.bench.operators import startup
 from tests.bench.rows import CLUSTER, IN_THREAD, MANY_OBJECTS, OTHERS, PAIRS, TABLE, Row, busy
 
 IN_PYTHON = {
@@ -385,3 +386,11 @@ async def test_bare_reader_resumes_a_watch_that_ends(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(bare_reader, "_watch", watch)
     figures = await bare_reader.measure("", "", 0, [[50, 3]])
     assert [int(version) - FIRST_VERSION for version in figures["50"]["handled"]] == [1, 2, 3]
+
+
+def test_ratios_of_the_start_follow_from_the_printed_figures() -> None:
+    """When the rounds of the start vary, each ratio should be the quotient of the two medians that the table prints."""
+    rounds = {"default": (6.34, 1.0, 7.0), "kopf": (9.3, 6.96, 2.0)}
+    measured = {name: [{"object_milliseconds": value} for value in values] for name, values in rounds.items()}
+    results = {"runs": measured, "other": "", "kopf": "1", "objects": 1, "machine": ""}
+    assert "| 6.3 (0.90 ×) | 7.0 |" in startup.document(results)

@@ -139,5 +139,5 @@ def test_kind_of_two_groups(group, version, known, unknown):
 
 def test_outdated_client_decides_nothing(monkeypatch):
     """When kubernetes-asyncio is older than the imitated Kubernetes, a built-in kind should accept every field."""
-    monkeypatch.setattr(kubernetes_asyncio, "__version__", "33.3.0")
+    monkeypatch.setattr(kubernetes_asyncio.client, "__version__", "33.3.0")
     assert schemas.of_built_in.__wrapped__(PODS) == schemas.ANYTHING

@@ -6,7 +6,7 @@
 4. `login.py` keeps the credentials and certificates up to date, and `session.py` adds them to each request.
 5. `sender.py` puts that session into a small transport, which only serves the library's own requests.
 6. If the program needs an `ApiClient`, `client.py` creates one on the same session. Only this step imports
-   kubernetes-asyncio.
+   kubernetes-asyncio, through `../generated_package.py`.
 
 `borrowed.py` replaces steps 1 to 3 with the settings of the official package's blocking client.
 """
@@ -94,7 +94,7 @@ async def connect(
     Raises:
         ConfigError: No configuration was found, or it cannot be used.
     """
-    # These imports and those of the functions below take 0.3 s and 72 MB, which `import informer` must not pay.
+    # These imports and those of the functions below load aiohttp, which `import informer` must not pay for.
     from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415
 
     path = _path_of(kubeconfig)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kubernetes_asyncio.client import ApiClient, Configuration
-
 from informer._client.connection.login import Login
 from informer._client.connection.session import Session
+from informer._client.generated_package import client
 from informer._client.http.tracebacks import without_credentials
 
 
-class ConnectedClient(ApiClient):
+class ConnectedClient(client.ApiClient):
     """The `ApiClient` that `informer.connect` yields. It renews its own credentials.
 
     Attributes:
@@ -21,7 +20,7 @@ class ConnectedClient(ApiClient):
 
     def __init__(self, login: Login, session: Session) -> None:
         """Create a client that sends through a session, whose login has been started. This needs a running loop."""
-        super().__init__(Configuration())
+        super().__init__(client.Configuration())
         self._login = login
         login.configure(self.configuration)
         self.context = login.context.name

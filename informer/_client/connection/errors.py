@@ -35,7 +35,7 @@ def config_error(message: str) -> ConfigError:
 
 @cache
 def _with_loader_base() -> type[ConfigError]:
-    from kubernetes_asyncio.config import ConfigException  # noqa: PLC0415 - 0.3 s that `import informer` must not take
+    from informer._client.generated_package import config  # noqa: PLC0415 - keeps `import informer` fast
 
     members = {"__module__": "informer", "__reduce__": lambda error: (config_error, (str(error),))}
-    return type("ConfigError", (ConfigError, ConfigException), members)
+    return type("ConfigError", (ConfigError, config.ConfigException), members)

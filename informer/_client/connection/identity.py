@@ -114,7 +114,7 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
 
     The loader runs `cmd-path`, sends no request itself, and caches the token in `provider`.
     """
-    from kubernetes_asyncio import client, config  # noqa: PLC0415 - slow, and often not needed
+    from informer._client.generated_package import client, config  # noqa: PLC0415 - slow, and often not needed
 
     settings = client.Configuration()
     content = {

@@ -34,14 +34,14 @@ def of_custom_resource(resource: Resource, crd: Mapping[str, Any]) -> Schema:
 @cache
 def of_built_in(resource: Resource) -> Schema:
     """Return the schema of a built-in kind. If kubernetes-asyncio does not describe it, every field is allowed."""
-    import kubernetes_asyncio.client  # noqa: PLC0415  # slow import: 0.3 s, 72 MB
+    from informer._client.generated_package import client  # noqa: PLC0415 - imports aiohttp
 
-    if int(kubernetes_asyncio.__version__.partition(".")[0]) < _IMITATED_RELEASE:
+    if int(client.__version__.partition(".")[0]) < _IMITATED_RELEASE:
         return ANYTHING  # its classes lack the newer fields, so valid objects would be rejected
     name = resource.version.capitalize() + built_in_kind(resource)
     # The name starts with the group if two groups have that kind, as in `CoreV1Event` and `EventsV1Event`.
     group = (resource.group.partition(".")[0] or "core").capitalize()
-    classes = kubernetes_asyncio.client.models
+    classes = client.models
     return _of_type(getattr(classes, group + name, None) or getattr(classes, name, None), {})
 
 

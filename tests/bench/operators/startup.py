@@ -101,14 +101,13 @@ async def _measure_all(other: Path | None, objects: int, rounds: int) -> dict[st
 
 
 def _cell(runs: dict[str, list[dict[str, float]]], name: str, row: str, peer: str) -> str:
-    """Return a median, and for this checkout also the median of its ratios to the peer in the same round."""
+    """Return a median, and for this checkout also its ratio to the peer's median, as the table prints them both."""
     if row not in runs[name][0]:
         return ""
-    cell = format(statistics.median(run[row] for run in runs[name]), ROWS[row][1])
-    pairs = [(ours[row], theirs[row]) for ours, theirs in zip(runs[name], runs[peer], strict=True) if theirs.get(row)]
-    if name in {"other", "kopf"} or not pairs:
-        return cell
-    return f"{cell} ({statistics.median(ours / theirs for ours, theirs in pairs):.2f} ×)"
+    ours, theirs = (format(statistics.median(run[row] for run in runs[who]), ROWS[row][1]) for who in (name, peer))
+    if name in {"other", "kopf"} or not float(theirs):
+        return ours
+    return f"{ours} ({float(ours) / float(theirs):.2f} ×)"
 
 
 def document(results: dict[str, Any]) -> str:
@@ -125,7 +124,7 @@ def document(results: dict[str, Any]) -> str:
     rows = [row for row in ROWS if row in runs[peer][0]]
     lines = [[ROWS[row][0], *(_cell(runs, name, row, peer) for name in runs)] for row in rows]
     method = (
-        f"Medians of {len(runs[peer])} interleaved rounds, with the median ratio to {heads[peer]} in parentheses. Each"
+        f"Medians of {len(runs[peer])} interleaved rounds, with their ratio to {heads[peer]} in parentheses. Each"
         f" operator starts with one object and cached bytecode, and {results['objects']:,} more are then created."
         f" {results['machine']}"
     )
