@@ -14,10 +14,11 @@ from unittest import mock
 import pytest
 import pytest_asyncio
 
-from informer import Resource
+from informer import ApiError, Resource
 from informer._client.http import single_request
 from informer.controller import Context
 from informer.resources import DEPLOYMENTS, STATEFUL_SETS
+from informer.testing import End, faults, match
 from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES
 from tests.controller.writes.test_other_reconciles import NAME_ONLY, Stepped
@@ -207,3 +208,21 @@ async def test_shared_apply_without_replicas_needs_at_most_one_read(scene: Scene
                 await parents.apply("a", DEPLOYMENTS, body, shared=True)
             requests.append(sent.call_count)
     assert requests == [1 if cache in ({}, {"metadata_only": True}) else 2, 1, 1, 1]
+
+
+@pytest.mark.parametrize(
+    ("without", "options"),
+    [(PAUSED, {"shared": True}), (workload(), {"owned": False, "adopt": True})],
+    ids=["shared", "plain"],
+)
+async def test_replicas_of_a_lost_response_are_kept(server, scene: Scene, without: Any, options: Any) -> None:
+    """When an apply that set `replicas` has lost its response, a body that omits the field again should raise."""
+    await scene.apply("a", DEPLOYMENTS, workload())
+    async with deploying(scene, None) as parents:
+        await parents.apply("a", DEPLOYMENTS, without, **options)
+        server.faults.add(match("patch", DEPLOYMENTS), faults.Cut(after_lines=0, then=End.RESET))
+        with pytest.raises(ApiError):
+            await parents.apply("a", DEPLOYMENTS, without | {"spec": without["spec"] | {"replicas": 5}}, **options)
+        with pytest.raises(ValueError, match="from 5 pods to one"):
+            await parents.apply("a", DEPLOYMENTS, without, **options)
+    assert await replicas(scene) == 5

@@ -71,7 +71,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
         name_only: For an apply, whether its body had only a name, so that it says nothing about who owns the object.
         held: For a shared apply, the fields that it may take back. See `ownership/shared_fields.py`.
         holds_all: For a shared apply, whether `held` has all of its fields.
-        omits_replicas: For a shared apply, whether it went to a workload and did not set `replicas`.
+        omits_replicas: For an apply to a workload, whether neither it nor a later request has set `replicas`.
         futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
             it failed to change.
         pool: For a create with `generateName`, the objects that were made from the same body.
@@ -204,7 +204,7 @@ class History:
         return _now() - max(record.time, self._backoff_until)
 
     def confirm(self, write_id: WriteId, record: WriteRecord, version: str) -> None:
-        """Record that a write was skipped because it is a no-op at this resourceVersion."""
+        """Record that a write is a no-op at this resourceVersion, without counting it as sent."""
         self._current[write_id] = msgspec.structs.replace(record, version=version)
         if not self._has_written:
             self._earlier[write_id] = self._current[write_id]

@@ -78,6 +78,7 @@ class Apply(Verb):
         # These applies wait for each other, so that none adopts a child while another has dropped its precondition.
         self.turn_group = "set owner" if spec.sets_owner else ""
         self._spec = spec
+        self._omits_replicas = replicas.is_omitted(spec.resource, spec.body)
         self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
         # The uid of the object that the call is meant for, once known. A recreated object of that name is a conflict.
         self._uid = reconcile.uid if spec.is_reconciled else ""
@@ -249,6 +250,10 @@ class Apply(Verb):
 
     async def send(self, request: Request) -> KubeObject:
         """Send the apply, and then make the changes that an apply cannot make itself."""
+        last = self._last_record()
+        if last and last.omits_replicas and not self._omits_replicas:
+            # The server may store `replicas` even if its response is lost, and this apply is then never recorded.
+            self.reconcile.history.confirm(self.write_id, replace(last, omits_replicas=False), last.version)
         response = await self.reconcile.write(self.resource, self.key, request)
         response = await self._migration.finish_round(response)
         if must_mark_afterwards(self.reconcile, self._spec, response) and not self._has_joined_new_object(response):
@@ -310,13 +315,14 @@ class Apply(Verb):
     def _new_record(self, obj: KubeObject) -> WriteRecord:
         """Return the record of an apply, sent or skipped, that has left the object in this state."""
         spec = self._spec
-        record = WriteRecord(self.digest, obj.uid, obj.resource_version, name_only=spec.is_name_only)
+        record = WriteRecord(
+            self.digest, obj.uid, obj.resource_version, name_only=spec.is_name_only, omits_replicas=self._omits_replicas
+        )
         if not spec.shared:
             return record
         held = shared_fields.held_fields(self.reconcile, obj, spec.manager)
         holds_all = held == managed_fields.applied_paths(obj, spec.manager)
-        omits_replicas = replicas.is_omitted(spec.resource, spec.body)
-        return replace(record, held=held, holds_all=holds_all, omits_replicas=omits_replicas)
+        return replace(record, held=held, holds_all=holds_all)
 
     def _if_uncached(self, obj: KubeObject) -> KubeObject | None:
         """Return only the metadata of an object, or None if an informer caches the object."""

@@ -61,10 +61,11 @@ async def require_replicas_kept(
         return  # the request can only create the object
     if base and entries(base):
         may_be_removed = replicas.would_be_removed(base, spec.manager, spec.take_from)
-    elif spec.shared:
-        may_be_removed = last is None or not last.omits_replicas  # no other reconcile uses this field manager
+    elif last and last.omits_replicas:
+        # Other reconciles use the field manager of a plain apply too, so only a repeated body is trusted.
+        may_be_removed = not spec.shared and last.digest != spec.digest
     else:
-        may_be_removed = last is None or last.digest != spec.digest  # otherwise the last apply has omitted it too
+        may_be_removed = True
     if not may_be_removed:
         return
     live = await reconcile.read(spec.resource, spec.key, by_patch=True)  # a cache may be stale, or may lack the value
