@@ -49,6 +49,7 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
 from tests.controller.writes.test_races import Scene
 from tests.controller.writes.test_replicas import (  # noqa: F401
     test_common_replicas_can_be_released,
+    test_concurrent_releases_stop_no_pod,
     test_finalizer_can_release_replicas,
     test_omitted_replicas_stop_no_pod,
     test_one_replica_can_be_asked_for,

@@ -173,6 +173,23 @@ async def test_common_replicas_can_be_released(scene: Scene) -> None:
     assert await replicas(scene) == 5
 
 
+@SHARED_CACHES
+async def test_concurrent_releases_stop_no_pod(scene: Scene, cache: Any) -> None:
+    """When the two parents that have applied `replicas` release the field at once, one of them should raise."""
+    await create_with_shared_replicas(scene, 5)
+    async with deploying(scene, cache) as parents:
+        await parents.apply("b", DEPLOYMENTS, scaled_to(5), shared=True)
+        both = asyncio.Barrier(2)
+
+        async def release(context: Context) -> None:
+            await both.wait()
+            await context.apply(DEPLOYMENTS, NAME_ONLY, shared=True)
+
+        results = await asyncio.gather(parents.run("a", release), parents.run("b", release), return_exceptions=True)
+    assert await replicas(scene) == 5
+    assert {type(result) for result in results} == {ValueError, type(None)}
+
+
 async def test_finalizer_can_release_replicas(scene: Scene) -> None:
     """When a finalizer releases the `replicas` that its object has applied, it should not raise."""
     await scene.apply("b", DEPLOYMENTS, workload())

@@ -28,25 +28,30 @@ def is_omitted(resource: Resource, body: Mapping[str, Any]) -> bool:
     return (resource.group, resource.plural) in _WORKLOADS and value_at(body, ("spec", "replicas")) is None
 
 
-def would_be_removed(obj: KubeObject, manager: str, take_from: Collection[str]) -> bool:
-    """Return whether only our apply owns `replicas`, once it has taken the fields of the managers in `take_from`."""
+def is_released(obj: KubeObject, manager: str, take_from: Collection[str]) -> bool:
+    """Return whether our apply owns `replicas`, once it has taken the fields of the managers in `take_from`."""
+    return any(_claims(obj, manager, take_from))
+
+
+def _claims(obj: KubeObject, manager: str, take_from: Collection[str]) -> list[bool]:
+    """Return for each owner of `replicas` whether it would lose the field in our apply."""
     if not entries(obj):
-        return BEFORE_FIRST_APPLY in take_from
+        return [BEFORE_FIRST_APPLY in take_from]
 
     def is_replaced(entry: Entry) -> bool:
         is_our_apply = (entry.get("manager"), entry.get("operation")) == (manager, "Apply")
         return not entry.get("subresource") and (is_our_apply or entry.get("manager") in take_from)
 
     owning = [entry for entry in entries(obj) if "f:replicas" in (entry.get("fieldsV1") or {}).get("f:spec", {})]
-    return bool(owning) and all(map(is_replaced, owning))
+    return [*map(is_replaced, owning)]
 
 
 def require_kept(
     resource: Resource, live: KubeObject, manager: str, take_from: Collection[str], *, shared: bool
 ) -> None:
-    """Raise ValueError if an apply without `replicas` would stop pods."""
+    """Raise ValueError if an apply that releases `replicas` would stop pods, because no other manager owns the field."""
     count = live.get("spec", {}).get("replicas") or 0
-    if count <= 1 or not would_be_removed(live, manager, take_from):
+    if count <= 1 or not all(_claims(live, manager, take_from)):
         return
     if shared:  # another shared apply would have the same field manager, so it cannot hold the field
         remedy = "skip this apply until the autoscaler has changed spec.replicas"

@@ -60,7 +60,7 @@ async def require_replicas_kept(
     if base is None and attempt.has_precondition:
         return  # the request can only create the object
     if base and entries(base):
-        may_be_removed = replicas.would_be_removed(base, spec.manager, spec.take_from)
+        may_be_removed = replicas.is_released(base, spec.manager, spec.take_from)
     elif last and last.omits_replicas:
         # Other reconciles use the field manager of a plain apply too, so only a repeated body is trusted.
         may_be_removed = not spec.shared and last.digest != spec.digest
@@ -69,8 +69,9 @@ async def require_replicas_kept(
     if not may_be_removed:
         return
     live = await reconcile.read(spec.resource, spec.key, by_patch=True)  # a cache may be stale, or may lack the value
-    if live:
+    if live and replicas.is_released(live, spec.manager, spec.take_from):
         replicas.require_kept(spec.resource, live, spec.manager, spec.take_from, shared=spec.shared)
+        attempt.depend_on(live)  # the field's other owner may be releasing it too
 
 
 async def require_lists_kept(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> None:
