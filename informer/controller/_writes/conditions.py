@@ -8,7 +8,7 @@ from typing import Any
 
 from attrs import frozen
 
-from informer._core.arguments import wrong_type
+from informer._core.arguments import require_string, wrong_type
 
 CONDITIONS = ("status", "conditions")
 """The path of the conditions. They are set through `Condition` arguments, and some belong to other controllers."""
@@ -32,6 +32,7 @@ class Condition:
 
     Raises:
         TypeError: `status` is another value, such as a number. The strings "True", "False" and "Unknown" are accepted.
+            Or `message` is not a string.
     """
 
     type: str
@@ -42,6 +43,7 @@ class Condition:
     def __attrs_post_init__(self) -> None:
         if _status_text(self) not in {"True", "False", "Unknown"}:
             raise wrong_type("the status of a Condition", self.status, "True, False, or None for Unknown")
+        require_string("the message of a Condition", self.message or "")
 
 
 def _status_text(condition: Condition) -> str:

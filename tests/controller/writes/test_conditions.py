@@ -40,3 +40,10 @@ async def test_duplicate_condition_that_ends_unchanged_keeps_its_transition_time
         await step(lambda context: context.patch_status({}, Condition("A", False, "R"), Condition("A", True, "R")))
     [condition] = server.objects(WEBSITES)[0]["status"]["conditions"]
     assert (condition["status"], condition["lastTransitionTime"]) == ("True", LONG_AGO)
+
+
+@pytest.mark.parametrize("message", [ValueError("no domain"), 5, b"no domain", ["no domain"]], ids=repr)
+def test_message_must_be_a_string(message):
+    """When a message is not a string, such as a caught exception, it should raise an error that names the argument."""
+    with pytest.raises(TypeError, match=f"message of a Condition must be a string, not .*{type(message).__name__}"):
+        Condition("Ready", False, "Failed", message)
