@@ -7,6 +7,7 @@ from typing import Annotated, Any, TypedDict
 
 import pytest
 
+from informer import Duration
 from informer._models.pydantic.json import dump
 from tests.models.editing import edited
 from tests.models.reading import REQUIRED, make
@@ -116,6 +117,38 @@ def test_secrets_stay_in_place_if_no_serializer_can_reorder_their_list(hint, key
     cls = make("pydantic", items=(list[item], REQUIRED))
     instance = cls(items=[item(key=key, password=f"p{n}") for n, key in enumerate(keys)])
     assert [one["password"] for one in dump(instance, exclude_none=False, is_read=False)["items"]] == ["p0", "p1"]
+
+
+@pytest.mark.parametrize(
+    ("hint", "keys"),
+    [(bytes, [b"b", b"a"]), (pydantic.Base64Bytes, [b"Yg==", b"YQ=="]), (Duration, ["2m", "1m"])],
+    ids=["bytes", "base64", "duration"],
+)
+def test_secrets_stay_in_place_if_only_bytes_or_a_duration_tell_them_apart(hint, keys):
+    """When a model's serializer only drops None, each item and each key of a map should keep its own secret."""
+    item = make("pydantic", "Item", key=(hint, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+
+    class Spec(pydantic.BaseModel):
+        items: list[item]
+        by_key: dict[hint, pydantic.SecretStr]
+
+        @pydantic.model_serializer(mode="wrap")
+        def _without_none(self, write):
+            return {key: value for key, value in write(self).items() if value is not None}
+
+    by_key = {key: f"p{n}" for n, key in enumerate(keys)}
+    spec = Spec(items=[item(key=key, password=password) for key, password in by_key.items()], by_key=by_key)
+    written = dump(spec, exclude_none=False, is_read=True)
+    assert [one["password"] for one in written["items"]] == [*written["by_key"].values()] == ["p0", "p1"]
+
+
+def test_secrets_of_items_that_are_sorted_by_their_written_duration():
+    """When a serializer sorts by a duration, whose string sorts differently, it should raise instead of guessing."""
+    item = make("pydantic", "Item", ttl=(Duration, REQUIRED), password=(pydantic.SecretStr, REQUIRED))
+    by_ttl = pydantic.WrapSerializer(lambda items, write: sorted(write(items), key=lambda one: one["ttl"]))
+    cls = make("pydantic", items=(Annotated[list[item], by_ttl], REQUIRED))
+    with pytest.raises(TypeError, match="get_secret_value"):
+        dump(cls(items=[item(ttl=ttl, password=ttl) for ttl in ("2m", "10m")]), exclude_none=False, is_read=False)
 
 
 class Database(pydantic.BaseModel):

@@ -11,6 +11,7 @@ from typing import Any
 
 from informer._codec.json_equality import canonical_json
 from informer._core.problems import Path
+from informer._models.duration import Duration
 from informer._models.list_items import pair_items, scalars
 
 type Write = Callable[[Any], Any]
@@ -44,7 +45,7 @@ def may_be_reordered(dumped: Sequence[Any], written: list[Any]) -> bool:
 
     Nothing shows which other order they have, because a serializer that names items by position has the same result.
     """
-    own, target = _as_json(dumped), _as_json(written)
+    own, target = _as_json(_with_strings(dumped)), _as_json(_with_strings(written))
     if _has_only_scalars(written) or own == target:
         return False
     if own is None or target is None:
@@ -55,8 +56,22 @@ def may_be_reordered(dumped: Sequence[Any], written: list[Any]) -> bool:
 
 def may_have_reordered_keys(dumped: Mapping[Any, Any], written: Mapping[str, Any]) -> bool:
     """Like `may_be_reordered`, for the entries of a map. It is no change that a key such as a number becomes a string."""
-    (keys,) = _as_json([dict.fromkeys(dumped)]) or [dumped]
+    (keys,) = _as_json([_with_strings(dict.fromkeys(dumped))]) or [dumped]
     return may_be_reordered([*zip(keys, dumped.values(), strict=False)], [[*entry] for entry in written.items()])
+
+
+def _with_strings(value: Any) -> Any:
+    """Convert bytes and durations as JSON mode does by default. Otherwise a serializer would seem to have rewritten them."""
+    match value:
+        case dict():
+            return {_with_strings(key): _with_strings(item) for key, item in value.items()}
+        case list() | tuple():
+            return tuple(map(_with_strings, value))
+        case bytes():
+            return value.decode(errors="backslashreplace")
+        case Duration():
+            return str(value)
+    return value
 
 
 def _form(item: Any, write: Write) -> Any:
