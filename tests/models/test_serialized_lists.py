@@ -151,6 +151,14 @@ def test_secrets_of_items_that_are_sorted_by_their_written_duration():
         dump(cls(items=[item(ttl=ttl, password=ttl) for ttl in ("2m", "10m")]), exclude_none=False, is_read=False)
 
 
+def test_lists_are_not_compared_without_a_serializer(monkeypatch):
+    """When a class with secrets has no serializer, it should not compare the order of its lists in the two modes."""
+    monkeypatch.setattr("informer._models.pydantic.secrets.may_be_reordered", lambda *_: pytest.fail("compared"))
+    cls = make("pydantic", items=(list[Database], REQUIRED))
+    written = dump(cls(items=[Database(host=host, password=host) for host in "ab"]), exclude_none=False, is_read=False)
+    assert [one["password"] for one in written["items"]] == ["a", "b"]
+
+
 class Database(pydantic.BaseModel):
     host: str
     password: pydantic.SecretStr

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property, lru_cache
+from itertools import chain
 from pathlib import PurePath
 from typing import Any
 
@@ -48,7 +49,7 @@ class _Revealer:
     @cached_property
     def _has_serializer(self) -> bool:
         # A model in an `Any` field brings along serializers that the schema of the instance lacks.
-        return any(map(_serializes_around_secrets, {type(self.instance), *_model_classes(self.instance)}))
+        return any(map(_serializes_around_secrets, chain([type(self.instance)], _model_classes(self.instance))))
 
     def reveal(self, value: Any, written: Any) -> Any:
         if _is_masked_secret(value, written, is_read=self.is_read):
@@ -61,13 +62,13 @@ class _Revealer:
 
         is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
         if is_same_size and isinstance(written, list):
-            if not (may_be_reordered([*value], written) and self._has_serializer):
+            if not (self._has_serializer and may_be_reordered([*value], written)):
                 return [*map(self.reveal, value, written, strict=True)]
         elif is_same_size and isinstance(value, Mapping):
             # The entries whose keys JSON mode has changed, for example from a number to a string, are paired in order.
             old = {key: item for key, item in value.items() if key not in written}
             new = {key: item for key, item in written.items() if key not in value}
-            if not (old and may_have_reordered_keys(_with_secrets(old), _with_secrets(new)) and self._has_serializer):
+            if not (old and self._has_serializer and may_have_reordered_keys(_with_secrets(old), _with_secrets(new))):
                 sources = {**value, **dict(zip(new, old.values(), strict=True))}
                 return {key: self.reveal(sources[key], item) for key, item in written.items()}
 
