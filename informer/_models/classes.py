@@ -430,10 +430,15 @@ def has_extra_items(cls: Any) -> bool:
     return extra_items not in (typing.Never, typing.NoReturn)
 
 
-def _describe_typed_dict(cls: Any, local_classes: Mapping[str, type]) -> Description:
+def refuse_extra_items(cls: type) -> None:
+    """Raise TypeError for a TypedDict with `extra_items`, because only its declared keys would be read."""
     if has_extra_items(cls):
         fix = "use dict[str, ...] to receive every key, or remove extra_items to receive only the declared keys"
         raise UnenforcedError(cls.__name__, "extra_items", fix)
+
+
+def _describe_typed_dict(cls: Any, local_classes: Mapping[str, type]) -> Description:
+    refuse_extra_items(cls)
     attributes = []
     for name in _annotations(cls):
         hint, owner = hint_and_owner(cls, name, local_classes)

@@ -283,6 +283,7 @@ class ShapeBuilder:
         for info in _nested_types(msgspec.inspect.type_info(hint), set()):
             if isinstance(info, _CLASSES_READ_BY_MSGSPEC):
                 cls = get_origin(info.cls) or info.cls
+                classes.refuse_extra_items(cls)
                 for field in info.fields:
                     site.refuse_pydantic_metadata(classes.hint_and_owner(cls, field.name, {})[0])
             if isinstance(info, msgspec.inspect.DataclassType):

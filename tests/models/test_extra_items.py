@@ -57,7 +57,9 @@ each_typed_class = pytest.mark.parametrize("limits", [Limits, MemoryLimits, Limi
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
-@pytest.mark.parametrize("limits", [Limits, MemoryLimits, LimitsOf[int], IntLimits, AnyLimits, list[Limits] | None])
+@pytest.mark.parametrize(
+    "limits", [Limits, MemoryLimits, LimitsOf[int], IntLimits, AnyLimits, list[Limits] | None, tuple[str, Limits]]
+)
 def test_extra_items_are_refused_outside_pydantic(library, limits):
     """When a TypedDict or its base has `extra_items`, it should refuse the model instead of dropping those keys."""
     with pytest.raises(TypeError, match=r"declares extra_items.* use dict\[str, \.\.\.\].* or remove extra_items"):
