@@ -12,7 +12,6 @@ the input of `kubectl apply -f`, which kubectl first splits into JSON and YAML d
 from __future__ import annotations
 
 import base64
-import codecs
 import json
 import math
 import re
@@ -23,6 +22,8 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from attrs import Factory, define
+
+from informer._codec.text import encoding_of
 
 MAX_DEPTH: Final = 200
 MAX_ALIASED: Final = 1_000_000
@@ -169,8 +170,7 @@ def _text(data: bytes | str) -> str:
     """Decode a file. Raise a `ValueError` that has the position of an invalid byte, and no reference to the content."""
     if isinstance(data, str):
         return data
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes UTF-16.
-    encoding = "UTF-16" if is_utf16 else "UTF-8"
+    encoding = encoding_of(data)
     try:
         return data.decode(encoding)
     except UnicodeDecodeError as error:

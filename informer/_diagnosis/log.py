@@ -9,6 +9,7 @@ from typing import BinaryIO, NamedTuple
 
 from attrs import define, evolve, field
 
+from informer._codec.text import encoding_of
 from informer._diagnosis import decoders
 from informer._diagnosis.clues import Clues
 
@@ -206,9 +207,9 @@ def _with_locations(records: Iterable[_Record]) -> Iterator[_Record]:
 
 
 def _as_utf8(stream: BinaryIO) -> Iterator[bytes]:
-    """Yield the stream in non-empty blocks. UTF-16, which Windows PowerShell's `>` writes, is converted to UTF-8."""
+    """Yield the stream in non-empty blocks. UTF-16 is converted to UTF-8."""
     block = stream.read(_BLOCK)
-    wide = block.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    wide = encoding_of(block) == "UTF-16"
     decoder = codecs.getincrementaldecoder("utf-16")("replace")
     while block:
         if converted := decoder.decode(block).encode() if wide else block:
