@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import stat
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -293,11 +292,8 @@ def default_paths() -> list[str]:
 
 
 def _service_account() -> KubeContext:
-    # Programs move these files by assigning to kubernetes-asyncio's constants. Importing that package is slow, and
-    # needless: a program that has not imported it has not changed them.
-    loader = sys.modules.get("kubernetes_asyncio.config.incluster_config")
-    token = Path(getattr(loader, "SERVICE_TOKEN_FILENAME", f"{_SERVICE_ACCOUNT}/token"))
-    authority = str(getattr(loader, "SERVICE_CERT_FILENAME", f"{_SERVICE_ACCOUNT}/ca.crt"))
+    token = Path(_SERVICE_ACCOUNT, "token")
+    authority = str(token.with_name("ca.crt"))
     host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT")
     if not port:
         raise plain_config_error(

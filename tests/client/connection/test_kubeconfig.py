@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kubernetes_asyncio.config import ConfigException, incluster_config
+from kubernetes_asyncio.config import ConfigException
 
 import informer.testing
 from informer import ConfigError, connect
@@ -28,8 +28,8 @@ def pod(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """The folder of a service account."""
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "::1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "1")
-    monkeypatch.setattr(incluster_config, "SERVICE_TOKEN_FILENAME", str(tmp_path / "token"))
-    monkeypatch.setattr(incluster_config, "SERVICE_CERT_FILENAME", str(AUTHORITY))
+    monkeypatch.setattr("informer._client.connection.kubeconfig._SERVICE_ACCOUNT", str(tmp_path))
+    AUTHORITY.copy(tmp_path / "ca.crt")
     (tmp_path / "token").write_text("of-the-pod\n")
     (tmp_path / "namespace").write_text("mine\n")
     return tmp_path
