@@ -48,9 +48,7 @@ async def configuration_error_loads_no_generated_module():
     with pytest.raises(informer.ConfigError) as caught:
         async with informer.connect_from_data("{}"):
             pass
-    from kubernetes_asyncio.config import ConfigException
-
-    assert isinstance(caught.value, ConfigException)
+    assert type(caught.value) is informer.ConfigError
     assert generated() == set()
 
 

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING
 
-from informer._client.connection.errors import ConfigError, copy_of
+from informer._client.connection.errors import ConfigError
 from informer._core.arguments import wrong_type
 
 if TYPE_CHECKING:
@@ -163,12 +163,12 @@ async def open_sender(
     """Connect like `connect`, but yield a `Sender`, and do not import kubernetes-asyncio.
 
     Raises:
-        ConfigError: No configuration was found, or it cannot be used. It is not a `ConfigException`.
+        ConfigError: No configuration was found, or it cannot be used.
     """
     from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415 - as in `connect`
 
     path = _path_of(kubeconfig)
-    async with _log_in(lambda: find_context(path, context), loader_base=False) as (_, sender):
+    async with _log_in(lambda: find_context(path, context)) as (_, sender):
         yield sender
 
 
@@ -179,7 +179,7 @@ async def open_lazy_client() -> AsyncIterator[tuple[Sender, Callable[[], Connect
 
     loop = asyncio.get_running_loop()
     async with (
-        _log_in(lambda: find_context(None, None), loader_base=True) as (login, sender),
+        _log_in(lambda: find_context(None, None)) as (login, sender),
         AsyncExitStack() as stack,
     ):
 
@@ -196,13 +196,13 @@ async def open_lazy_client() -> AsyncIterator[tuple[Sender, Callable[[], Connect
 
 @asynccontextmanager
 async def _open_client(find_context: Callable[[], KubeContext]) -> AsyncIterator[ConnectedClient]:
-    async with _log_in(find_context, loader_base=True) as (login, sender), AsyncExitStack() as stack:
+    async with _log_in(find_context) as (login, sender), AsyncExitStack() as stack:
         yield _add_api_client(login, sender, stack)
 
 
 @asynccontextmanager
-async def _log_in(find_context: Callable[[], KubeContext], *, loader_base: bool) -> AsyncIterator[tuple[Login, Sender]]:
-    """Yield a started login and its sender. With `loader_base`, a ConfigError is also a `ConfigException`."""
+async def _log_in(find_context: Callable[[], KubeContext]) -> AsyncIterator[tuple[Login, Sender]]:
+    """Yield a started login and its sender."""
     from informer._client.connection.login import Login  # noqa: PLC0415 - as in `connect`
     from informer._client.connection.sender import logged_in  # noqa: PLC0415
 
@@ -211,7 +211,7 @@ async def _log_in(find_context: Callable[[], KubeContext], *, loader_base: bool)
             login = Login(find_context())
             sender = await stack.enter_async_context(logged_in(login))
         except ConfigError as error:
-            failure = copy_of(error, loader_base=loader_base)
+            failure = ConfigError(str(error))
         else:
             yield login, sender
             return

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
-from informer._client.connection.errors import ConfigError, plain_config_error
+from informer._client.connection.errors import ConfigError, config_error
 
 if TYPE_CHECKING:
     from informer._client.connection.borrowed_route import BlockingClient
@@ -101,7 +101,7 @@ def _require_unchanged(instance: object, class_name: str) -> None:
         method = getattr(instance, name, None)
         if getattr(method, "__func__", method) == getattr(base, name, None) or _is_exec_stream(method):
             continue
-        raise plain_config_error(
+        raise config_error(
             f"the client overrides or wraps {class_name.rpartition('.')[2]}.{name}, which our requests would bypass;"
             " pass a plain kubernetes.client.ApiClient(client.configuration), and add headers with set_default_header"
         )

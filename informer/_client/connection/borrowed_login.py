@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from yarl import URL
 
 from informer._client.connection.borrowed_route import BlockingClient, TlsSettings, read_route
-from informer._client.connection.errors import ConfigError, plain_config_error
+from informer._client.connection.errors import ConfigError, config_error
 from informer._client.connection.identity import Credentials
 from informer._core.tasks import create_task
 
@@ -105,7 +105,7 @@ class BorrowedLogin:
         route = read_route(self._client)
         # The new token must not reach the old server, and a cache must not mix the objects of two clusters.
         if route.server != self._server:
-            raise plain_config_error(f"the client's host has changed to {route.server}; use one client per cluster")
+            raise config_error(f"the client's host has changed to {route.server}; use one client per cluster")
         if route.tls:
             self._follow_tls(route.tls)
         self.proxy = route.proxy
@@ -134,7 +134,7 @@ def _header_text(name: str, value: object) -> str:
         raw = value if isinstance(value, bytes) else value.encode("latin-1")
         text = raw.strip().decode()  # A token that was read from a file may end with a newline.
     except UnicodeError:
-        raise plain_config_error(f"the client's {name} header is not sent as UTF-8; set it to value.encode()") from None
+        raise config_error(f"the client's {name} header is not sent as UTF-8; set it to value.encode()") from None
     if _CONTROL_CHARACTER.search(text):
-        raise plain_config_error(f"the client's {name} header holds a line break or a control character; remove it")
+        raise config_error(f"the client's {name} header holds a line break or a control character; remove it")
     return text

@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from attrs import field, frozen
 from yarl import URL
 
-from informer._client.connection.errors import ConfigError, plain_config_error
+from informer._client.connection.errors import ConfigError, config_error
 from informer._client.connection.route import SCHEMES, parse_address
 from informer._client.connection.tls import NamingContext
 
@@ -116,7 +116,7 @@ def _read_server(host: object) -> URL:
         )
     server = parse_address(str(host))
     if server is None or server.scheme not in SCHEMES:
-        raise plain_config_error("the client's host is not an http or https address; write it as https://host:port")
+        raise config_error("the client's host is not an http or https address; write it as https://host:port")
     return server.with_user(None)  # urllib3 ignores a user name and password here, whereas aiohttp would send them.
 
 
@@ -165,10 +165,10 @@ def _version(path: str) -> object:
 
 
 def _unsupported(what: str, fix: str = "pass a client without it, or use informer.blocking.connect()") -> ConfigError:
-    return plain_config_error(f"cannot honour the client's {what}; {fix}")
+    return config_error(f"cannot honour the client's {what}; {fix}")
 
 
 def _unreadable(setting: str, expected: str, error: Exception) -> ConfigError:
     # The value is not quoted, because a program may have put the key itself where its path belongs.
     problem = getattr(error, "reason", None) or getattr(error, "strerror", None) or type(error).__name__
-    return plain_config_error(f"cannot load the client's {setting} ({problem}); provide {expected}")
+    return config_error(f"cannot load the client's {setting} ({problem}); provide {expected}")

@@ -21,7 +21,7 @@ from attrs import frozen
 from msgspec import field
 from msgspec.structs import replace
 
-from informer._client.connection.errors import ConfigError, plain_config_error
+from informer._client.connection.errors import ConfigError, config_error
 from informer._codec import kube_yaml
 
 _NAME_KEYS = ("name", "cluster", "user", "namespace", "current-context")
@@ -72,7 +72,7 @@ class Entry(Fields):
 
     def error(self, problem: str) -> ConfigError:
         """Create a ConfigError that names this entry and its file."""
-        return plain_config_error(f"{self.location}: {problem}")
+        return config_error(f"{self.location}: {problem}")
 
     def resolve(self, path: str) -> str:
         """Resolve a relative path against the directory of this entry's file, or else the working directory."""
@@ -194,13 +194,13 @@ class Kubeconfig:
         source = _source(_NO_FILE)
         if not isinstance(content, bytes | str):
             problem = f"{source} is of type {type(content).__name__}; pass its YAML or JSON as bytes or str"
-            raise plain_config_error(problem)
+            raise config_error(problem)
         if len(content) > _MAX_FILE_BYTES:
-            raise plain_config_error(f"{source} is larger than {_MAX_FILE_BYTES >> 20} MiB; check its origin")
+            raise config_error(f"{source} is larger than {_MAX_FILE_BYTES >> 20} MiB; check its origin")
         parsed = _parse(content, source)
         if isinstance(parsed, str):
             fix = "pass its content and not a path, and decode the base64 of a Secret's data first"
-            raise plain_config_error(f"{source} is not a kubeconfig: {parsed}; {fix}")
+            raise config_error(f"{source} is not a kubeconfig: {parsed}; {fix}")
         kubeconfig = cls(())
         kubeconfig._merge({_NO_FILE: parsed})
         return kubeconfig
@@ -219,7 +219,7 @@ class Kubeconfig:
         entry = None if name is None else self._find("context", name, _ContextEntry)
         if entry is None:
             missing = f"context {name}" if name else "current-context"
-            raise plain_config_error(
+            raise config_error(
                 f"{os.pathsep.join(map(_source, self.files))} has no {missing}; {self._choices('context')}"
             )
         cluster = self._find("cluster", entry.cluster, Cluster)
@@ -241,7 +241,7 @@ class Kubeconfig:
             where = f"{kind} {name} in {_source(path)}"
             found = [content for one, content in file.entries(kind) if one == name]
             if any(other != found[0] for other in found):
-                raise plain_config_error(f"{where}: it is defined twice; remove or rename one")
+                raise config_error(f"{where}: it is defined twice; remove or rename one")
             if found:
                 return replace(_convert(found[0], form, where), title=f"{kind} {name}", file=path)
         return None
@@ -264,9 +264,7 @@ def find_context(path: str | None, name: str | None) -> KubeContext:
         return _service_account()
     if not kubeconfig.files:
         fix = "set KUBECONFIG to the path of one" if path is None else "check the path"
-        raise plain_config_error(
-            f"there is no kubeconfig at {os.pathsep.join(map(_show, paths)) or 'an empty path'}; {fix}"
-        )
+        raise config_error(f"there is no kubeconfig at {os.pathsep.join(map(_show, paths)) or 'an empty path'}; {fix}")
     return kubeconfig.context(name or "")  # kubectl accepts a context whose name is empty.
 
 
@@ -285,9 +283,7 @@ def default_paths() -> list[str]:
     """Return the kubeconfig paths that kubectl reads by default."""
     value = os.environ.get("KUBECONFIG") or "~/.kube/config"
     if "\n" in value.strip() or value.startswith(("{", "apiVersion:")):
-        raise plain_config_error(
-            "KUBECONFIG holds the content of a file; write it to a file, and set KUBECONFIG to its path"
-        )
+        raise config_error("KUBECONFIG holds the content of a file; write it to a file, and set KUBECONFIG to its path")
     return [os.path.expanduser(path) for path in value.split(os.pathsep) if path]  # noqa: PTH111 - as above
 
 
@@ -296,12 +292,10 @@ def _service_account() -> KubeContext:
     authority = str(token.with_name("ca.crt"))
     host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT")
     if not port:
-        raise plain_config_error(
-            "KUBERNETES_SERVICE_HOST is set and KUBERNETES_SERVICE_PORT is not; set both, or KUBECONFIG"
-        )
+        raise config_error("KUBERNETES_SERVICE_HOST is set and KUBERNETES_SERVICE_PORT is not; set both, or KUBECONFIG")
     if not os.path.exists(token):  # noqa: PTH110 - Path.exists raises for an inaccessible directory
         fix = "set automountServiceAccountToken: true, or KUBECONFIG"
-        raise plain_config_error(f"this pod has no kubeconfig with a current-context, and no token at {token}; {fix}")
+        raise config_error(f"this pod has no kubeconfig with a current-context, and no token at {token}; {fix}")
     namespace = ""
     with suppress(OSError, ValueError):
         namespace = token.with_name("namespace").read_text(encoding="utf-8").strip()
@@ -321,10 +315,10 @@ def _load(path: str) -> _File | None:
     except FileNotFoundError, NotADirectoryError:
         return None
     except (OSError, ValueError) as error:
-        raise plain_config_error(_cannot_read("the kubeconfig", _show(path), error)) from None
+        raise config_error(_cannot_read("the kubeconfig", _show(path), error)) from None
     parsed = _parse(text, path)
     if isinstance(parsed, str):
-        raise plain_config_error(f"{path} is not a kubeconfig: {parsed}; decode it if it is base64, or replace it")
+        raise config_error(f"{path} is not a kubeconfig: {parsed}; decode it if it is base64, or replace it")
     return parsed
 
 
@@ -334,7 +328,7 @@ def _parse(text: bytes | str, source: str) -> _File | str:
         loaded = kube_yaml.load(text, TEXT_KEYS)
         content = _normalize(loaded)
     except (ValueError, RecursionError) as error:
-        raise plain_config_error(f"{source} is not YAML: {error}; fix or replace it") from None
+        raise config_error(f"{source} is not YAML: {error}; fix or replace it") from None
     if content is None:  # The file is empty, or has only comments.
         return _File()
     if not isinstance(content, dict):
@@ -370,7 +364,7 @@ def _convert[F: Fields](content: Any, form: type[F], where: str) -> F:
         needs_quotes = problem in {f"Expected str, got {kind}" for kind in ("int", "float", "bool")}
         fix = "put the value in quotes" if needs_quotes else "correct the field"
         where = f"{where}: {place}" if place else where
-        raise plain_config_error(f"{where}: {problem[0].lower()}{problem[1:]}; {fix}") from None
+        raise config_error(f"{where}: {problem[0].lower()}{problem[1:]}; {fix}") from None
 
 
 def _read(path: str) -> bytes:

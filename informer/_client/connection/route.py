@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from yarl import URL
 
-from informer._client.connection.errors import plain_config_error
+from informer._client.connection.errors import config_error
 from informer._client.connection.kubeconfig import Cluster
 
 SCHEMES = ("http", "https")
@@ -47,11 +47,9 @@ def proxy_of_environment(server: URL) -> URL | None:
 def _parse_proxy(source: str, text: str) -> URL:
     proxy = parse_address(text)
     if proxy is None:
-        raise plain_config_error(f"{source} is not an address; write it as http://host:port")
+        raise config_error(f"{source} is not an address; write it as http://host:port")
     if proxy.scheme not in SCHEMES:
-        raise plain_config_error(
-            f"{source} is a {proxy.scheme} proxy, which aiohttp cannot use; name an http or https proxy"
-        )
+        raise config_error(f"{source} is a {proxy.scheme} proxy, which aiohttp cannot use; name an http or https proxy")
     return proxy
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kubernetes_asyncio.config import ConfigException
 
 import informer.testing
 from informer import ConfigError, connect
@@ -83,10 +82,10 @@ async def test_context_argument_selects_the_namespace(tmp_path: Path) -> None:
     assert await chosen(path, "other") == ("other", NOWHERE, None, "books")
 
 
-async def test_unknown_context_is_a_config_exception(tmp_path: Path) -> None:
-    """When the kubeconfig lacks the context, the error should be catchable as kubernetes-asyncio's ConfigException."""
+async def test_unknown_context_is_named(tmp_path: Path) -> None:
+    """When the kubeconfig lacks the context, it should raise a ConfigError that names the context."""
     error = await failure(write(tmp_path / "config"), "toys")
-    assert isinstance(error, ConfigException)
+    assert isinstance(error, ConfigError)
     assert "has no context toys" in str(error)
 
 
@@ -256,14 +255,14 @@ BROKEN_FIELDS: list[tuple[str, dict[str, Any], str]] = [
 @pytest.mark.parametrize(("part", "fields", "message"), BROKEN_FIELDS, ids=range(len(BROKEN_FIELDS)))
 async def test_invalid_field_is_named_in_the_error(tmp_path: Path, part: str, fields: Any, message: str) -> None:
     """When a cluster or user entry in a kubeconfig has an invalid field, `connect` should raise an error that names the
-    entry and the field. The error should be catchable as kubernetes-asyncio's ConfigException.
+    entry and the field.
     """
     cluster, user = (fields, {}) if part == "cluster" else ({}, fields)
     path = write(tmp_path / "config", {"server": NOWHERE} | cluster, c=user)
     error = pickle.loads(pickle.dumps(await failure(path)))
     assert str(error).startswith(f"{part} c in {path}: ")
     assert message in str(error)
-    assert type(error).__bases__ == (ConfigError, ConfigException)
+    assert type(error) is ConfigError
 
 
 async def test_unusable_path_is_rejected_without_leaking_content(
