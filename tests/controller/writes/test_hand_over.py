@@ -121,6 +121,20 @@ async def test_object_that_nobody_keeps_is_deleted_with_one_request(server):
     assert server.objects(CONFIG_MAPS) == []
 
 
+async def test_temporary_object_is_deleted_without_a_read(server):
+    """When a reconcile deletes an object that it has just created, it should need no read, even after a change."""
+    server.create(WEBSITES, website())
+
+    async def use_and_delete(context: Context) -> None:
+        await context.create(CONFIG_MAPS, config_map(), owned=False)
+        server.patch(CONFIG_MAPS, "c", {"data": {"result": "1"}}, namespace="shop")
+        await context.delete(CONFIG_MAPS, "c")
+
+    async with stepping(server) as step:
+        assert await step.sends(use_and_delete) == "create, delete"
+    assert server.objects(CONFIG_MAPS) == []
+
+
 async def test_finalizer_finishes_beside_a_kept_object(server, caplog):
     """When a cleanup leaves its own object because a person keeps it, it should finish without a warning."""
     server.create(WEBSITES, website())

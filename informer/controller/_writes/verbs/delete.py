@@ -100,7 +100,9 @@ class Delete(Verb):
             return None
         known = attempt.comparable_base
         if known and await self._needs_no_read(known):
-            attempt.has_precondition = self._heeds_hand_over(known)  # the state may lack a recent hand-over
+            # A cache may lack a recent hand-over. A response is trusted, or a Role would need a verb for reading.
+            is_cached = known is not self.reconcile.observed.last_seen(self.resource, self.key)
+            attempt.has_precondition = is_cached and self._heeds_hand_over(known)
             return None
 
         live = await self._read()  # a cache may be stale, and may have stripped the evidence that the object is ours
