@@ -745,8 +745,9 @@ class Context:
           finalizer, or if `Lister.withheld` has returned the quarantined object to this reconcile.
 
         The call also leaves an object, without an error, if a person has set its annotation
-        `kube-informer/handed-over-to` to `nobody` or has handed it to another operator. The annotation does not keep a
-        dependent of the object being reconciled or an object from a listing, and `uid` or `foreign=True` overrides it.
+        `kube-informer/handed-over-to` to `nobody` or has handed it to another operator. The annotation does not keep
+        the object being reconciled, its dependents or an object from a listing, and `uid` or `foreign=True` overrides
+        it. It can be missed if it is set after this reconcile has written or fetched the object.
 
         An object is someone else's, unless it is the object being reconciled, has an owner reference to that object, or
         is the operator's own and is not controlled by another object of the reconciled kind. If no cache shows that the
