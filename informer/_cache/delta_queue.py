@@ -166,7 +166,7 @@ class DeltaQueue[T]:
     def take_in_thread(self, *, stop_at_sync: bool) -> Delta[T] | None:
         """Remove and return the next change, or return None if there is none. This is safe outside the loop's thread.
 
-        If the sync marker comes next, `stop_at_sync` says whether to leave it and return None, or to skip it.
+        If the end of the sync comes next, `stop_at_sync` says whether to leave it and return None, or to skip it.
         """
         with self._merging:
             while self._initial or self._queue:
@@ -183,7 +183,7 @@ class DeltaQueue[T]:
 
     def _merge_by_key(self) -> None:
         # Each key keeps the position of its first change, as in client-go's work queue. Otherwise an object that
-        # changes constantly would be postponed forever, and so would the sync marker.
+        # changes constantly would be postponed forever, and so would the end of the sync.
         before = len(self)
         merged: dict[str, list[Delta[T]]] = {}
         initial: int | None = None

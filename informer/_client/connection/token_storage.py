@@ -68,9 +68,9 @@ async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | Non
     with ExitStack() as stack:
 
         def lock_as_kubectl() -> None:
-            marker = Path(f"{user.file}.lock")
-            marker.touch(0, exist_ok=False)
-            stack.callback(marker.unlink, missing_ok=True)
+            lock_file = Path(f"{user.file}.lock")
+            lock_file.touch(0, exist_ok=False)
+            stack.callback(lock_file.unlink, missing_ok=True)
 
         try:
             await _try_for(_KUBECTL_SECONDS, lock_as_kubectl)

@@ -146,11 +146,11 @@ async def _record(verb: Verb, attempt: Attempt, response: KubeObject) -> None:
     history = reconcile.history
 
     record = verb.history_record(attempt, response)
-    if history.marker_checks is not None and _can_change_markers(verb):
+    if history.metadata_checks is not None and _can_change_metadata(verb):
         get_cached = partial(reconcile.writer.cached, verb.resource, verb.key)
-        record = replace(record, markers=history.marker_checks.start(response, get_cached))
+        record = replace(record, metadata_check=history.metadata_checks.start(response, get_cached))
         if attempt.comparable_base is not None:
-            history.add_own_marker_write(verb.write_id, attempt.comparable_base, response)
+            history.add_own_metadata_write(verb.write_id, attempt.comparable_base, response)
     earlier = history.add(verb.write_id, record)
     if earlier is not None:
         history.add_fights(await verb.find_fights(attempt, response, earlier), earlier)
@@ -168,6 +168,6 @@ async def _record(verb: Verb, attempt: Attempt, response: KubeObject) -> None:
         await defer_owner(reconcile, write_id, response, wanted, created=attempt.base is None)
 
 
-def _can_change_markers(verb: Verb) -> bool:
+def _can_change_metadata(verb: Verb) -> bool:
     """Return whether a write can change the labels or annotations of the reconciled object."""
     return verb.targets_reconciled_object and not verb.subresource

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from informer import ApiError, KubeObject
-from informer.controller._writes.ownership.provenance import MARKER_ANNOTATION, Standing
+from informer.controller._writes.ownership.provenance import APPLIED_BY_ANNOTATION, Standing
 from informer.controller._writes.record.history import WriteRecord
 from informer.controller._writes.verbs.apply_decisions import (
     Failure,
@@ -129,7 +129,7 @@ OBJECTS = {
     "stripped": stored(),
     "stripped child": stored(ownerReferences=[owner("a", controller=True)]),
     "stripped, two owners": stored(ownerReferences=[owner("a", controller=True), owner("b", controller=False)]),
-    "stripped, marked": stored(annotations={MARKER_ANNOTATION: "ours"}),
+    "stripped, marked": stored(annotations={APPLIED_BY_ANNOTATION: "ours"}),
 }
 
 

@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._failures import Refusal, RetryError
+from informer.controller._failures import LeftUnchanged, RetryError
 from informer.controller._writes.managed_fields import StepLookup, applied_fields, applied_paths, field_text, owner_uids
 from informer.controller._writes.ownership.owner_references import (
     Reference,
@@ -24,7 +24,7 @@ from informer.controller._writes.ownership.owner_references import (
     references_of,
 )
 from informer.controller._writes.ownership.provenance import (
-    MARKER_ANNOTATION,
+    APPLIED_BY_ANNOTATION,
     contributor_names,
     contributors,
     creator_name,
@@ -32,7 +32,7 @@ from informer.controller._writes.ownership.provenance import (
     has_creator,
     is_own,
     is_reconciled_or_its_child,
-    owns_marker,
+    owns_applied_by,
 )
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
@@ -83,12 +83,12 @@ async def require_appliable(
         if not (_is_never_collected(reconcile, obj) and await _is_predecessor(reconcile, controller)):
             await _reject_controlled(reconcile, resource, obj, controller, sharing)
         if not adopt:
-            raise Refusal(resource, obj.key, "belongs to another controller").error(
+            raise LeftUnchanged(resource, obj.key, "belongs to another controller").error(
                 f"{resource} {obj.key} belongs to another {controller['kind']} named {controller['name']}."
                 " If that was deleted, pass adopt=True to take the object over, because Kubernetes never collects it"
             )
     elif not may_write:
-        raise Refusal(resource, obj.key, "belongs to someone else").error(
+        raise LeftUnchanged(resource, obj.key, "belongs to someone else").error(
             f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
             f" Choose another name, {sharing}, or pass adopt=True to {'write' if shared else 'take over'} all such objects."
             f" To make it the operator's own, as after a restore, run: {hand_over_command(reconcile, resource, obj)}"
@@ -120,7 +120,7 @@ async def require_no_other_parent(
         await require_no_earlier_owner(reconcile, resource, obj)
         # The parent would restore its child after `adopt=True`, so the two controllers would fight.
         advice = ", or use patch" if obj.uid == reconcile.uid else " to only add fields, or adopt=True to replace them"
-        raise Refusal(resource, obj.key, "was applied for another object").error(
+        raise LeftUnchanged(resource, obj.key, "was applied for another object").error(
             f"{resource} {obj.key} was applied for {parent['kind']} {parent['name']}, and this apply would remove those"
             f" fields and that owner. Pass shared=True{advice}"
         )
@@ -131,7 +131,7 @@ async def was_applied_by_other_reconcile(reconcile: ReconcileWriter, obj: KubeOb
     manager = reconcile.writer.name
     parent = await other_parent(reconcile, obj, ())
     is_child = parent is not None and parent["uid"] in owner_uids(obj, {manager})
-    return is_child or owns_marker(obj, manager)
+    return is_child or owns_applied_by(obj, manager)
 
 
 async def require_content_kept(
@@ -144,7 +144,7 @@ async def require_content_kept(
     content = (path for path in applied_paths(obj, reconcile.writer.name) if path[0] != "f:metadata")
     removed = [path for path in content if not lookup.has_field(body, path)]
     if removed:
-        raise Refusal(resource, obj.key, "was applied for another object").error(
+        raise LeftUnchanged(resource, obj.key, "was applied for another object").error(
             f"{resource} {obj.key} was applied by another reconcile, and this apply would remove its"
             f" {field_text(min(removed))}. Pass shared=True, or use patch"
         )
@@ -155,7 +155,7 @@ def require_not_shared(reconcile: ReconcileWriter, resource: Resource, obj: Kube
     if references_of(obj) or reconcile.writer.name in applied_fields(obj):
         return  # in the second case it may be a child that was orphaned, or that was applied with `owned=False`
     if contributors(reconcile, obj) - contributor_names(reconcile):
-        raise Refusal(resource, obj.key, "is shared by other objects").error(
+        raise LeftUnchanged(resource, obj.key, "is shared by other objects").error(
             f"{resource} {obj.key} has fields that other reconciles have applied with shared=True, and they would be"
             " deleted with its owner. Choose another name, pass shared=True, or pass adopt=True to become the owner"
         )
@@ -215,7 +215,7 @@ async def disown(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject
         "ownerReferences": others or None,
     }
     if has_creator(reconcile, obj):  # the reference may be its only field, and so the only evidence that it is ours
-        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name}
+        metadata["annotations"] = {APPLIED_BY_ANNOTATION: reconcile.writer.name}
     request = Request.merge_patch({"metadata": metadata})._replace(query={"fieldManager": creator_name(reconcile)})
     return await reconcile.write(resource, obj.key, request)
 
@@ -230,7 +230,7 @@ async def _reject_controlled(
     reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, controller: Reference, remedy: str
 ) -> NoReturn:
     await require_no_earlier_owner(reconcile, resource, obj)
-    raise Refusal(resource, obj.key, "belongs to another controller").error(
+    raise LeftUnchanged(resource, obj.key, "belongs to another controller").error(
         f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}."
         f" Choose another name, or {remedy}"
     )

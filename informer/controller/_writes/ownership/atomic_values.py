@@ -16,7 +16,7 @@ from typing import Any
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._failures import DeletedError, Refusal
+from informer.controller._failures import DeletedError, LeftUnchanged
 from informer.controller._writes import managed_fields
 from informer.controller._writes.managed_fields import Entry, FieldPath
 from informer.controller._writes.noop.merge_patch import leaves
@@ -83,7 +83,7 @@ def require_kept(
     for path, manager in managers.items():
         before, after = (reduce(lookup.child, path, state) for state in states)
         if is_lost(before, after):
-            raise Refusal(resource, stored.key, "has a list or map that someone else has set").error(
+            raise LeftUnchanged(resource, stored.key, "has a list or map that someone else has set").error(
                 f"this apply would replace {managed_fields.field_text(path)} of {resource} {stored.key},"
                 f" a {'list' if isinstance(before, list) else 'map'} that the field manager {manager!r} owns as a whole."
                 " Change it with context.edit(), or pass adopt=True to replace it"

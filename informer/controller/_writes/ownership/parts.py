@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from informer._core.resource import Resource
-from informer.controller._failures import Refusal
+from informer.controller._failures import LeftUnchanged
 from informer.controller._writes.managed_fields import Path, names_text
 from informer.controller._writes.noop.merge_patch import leaves
 from informer.controller._writes.reconcile_writer import ReconcileWriter
@@ -31,7 +31,7 @@ def claim(reconcile: ReconcileWriter, resource: Resource, key: str, body: Mappin
     fields = frozenset(_fields_in(body)) - _UNOWNED_FIELDS
     controller, theirs = _part_of_other_controller(reconcile, resource, key)
     if theirs - fields:
-        raise Refusal(resource, key, "has fields of another controller of this operator").error(
+        raise LeftUnchanged(resource, key, "has fields of another controller of this operator").error(
             f"this apply would remove {names_text(min(theirs - fields))} of {resource} {key}, which the controller"
             f" {controller} has applied under the same field manager. Pass shared=True"
         )

@@ -31,7 +31,7 @@ from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.send.results import object_id
 
-MARKER_ANNOTATION = "kube-informer/applied-by"
+APPLIED_BY_ANNOTATION = "kube-informer/applied-by"
 """An annotation that we apply so that we still own one field after a person has edited all the others.
 
 In a kind that the `Manager` reconciles, it also tells the apply that has made an object from an apply of the object's own
@@ -141,7 +141,7 @@ def _has_evidence_besides_apply(reconcile: ReconcileWriter, obj: KubeObject) -> 
         return True
     if obj.metadata.annotations.get(_HAND_OVER_ANNOTATION) == _hand_over_value(reconcile, obj):
         return True
-    return owns_marker(obj, *contributors(reconcile, obj))
+    return owns_applied_by(obj, *contributors(reconcile, obj))
 
 
 def stays_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
@@ -154,7 +154,7 @@ def stays_own(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -
 def _has_applied_only_tags(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether our apply to an object of a reconciled kind has labels or annotations, and no other evidence."""
     name = reconcile.writer.name
-    if not reconcile.writer.reconciles(resource) or owns_marker(obj, name):
+    if not reconcile.writer.reconciles(resource) or owns_applied_by(obj, name):
         return False
     return name in applied_fields(obj) and all(path[:2] in _TAGS for path in applied_paths(obj, name))
 
@@ -163,7 +163,7 @@ def _may_be_only_tagged(reconcile: ReconcileWriter, resource: Resource, obj: Kub
     """Return whether our apply may be that of a controller which has reconciled and labelled another client's object."""
     if not _has_applied_only_tags(reconcile, resource, obj):
         return False
-    # An object of an earlier release may lack the marker, and a person's annotation must not make it someone else's.
+    # An object of an earlier release may lack `applied-by`, and a person's annotation must not make it someone else's.
     ours = {reconcile.writer.name, *contributors(reconcile, obj)}
     theirs = (entry for entry in entries(obj) if entry.get("manager") not in ours and not entry.get("subresource"))
     return any(path[0] != "f:metadata" or path == _NAMESPACE_NAME for entry in theirs for path in fields_of(entry))
@@ -181,14 +181,14 @@ def has_creator(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
     return any(entry.get("manager") == creator for entry in entries(obj))
 
 
-# ---------------------------------------------------------------------- the marker
+# ---------------------------------------------------------------------- `applied-by`
 
 
-def owns_marker(obj: KubeObject, *managers: str) -> bool:
-    """Return whether any of the field managers has applied the marker annotation."""
+def owns_applied_by(obj: KubeObject, *managers: str) -> bool:
+    """Return whether any of the field managers has applied the annotation `applied-by`."""
     applied = applied_fields(obj)  # once, because a shared object can have hundreds of managers
     annotations = (applied.get(manager, {}).get("f:metadata", {}).get("f:annotations", {}) for manager in managers)
-    return any(f"f:{MARKER_ANNOTATION}" in steps for steps in annotations)
+    return any(f"f:{APPLIED_BY_ANNOTATION}" in steps for steps in annotations)
 
 
 def sets_no_field(body: Mapping[str, Any]) -> bool:
@@ -198,7 +198,7 @@ def sets_no_field(body: Mapping[str, Any]) -> bool:
     return metadata <= {"name", "namespace"} and content <= {"apiVersion", "kind", "metadata"}
 
 
-def lacks_marker(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
+def lacks_applied_by(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> bool:
     """Return whether we have created an object, but it is ours only until another client writes any field of it."""
     if not _has_only_our_fields(reconcile, obj) or _predates_its_fields(obj):
         return False
@@ -224,21 +224,23 @@ def _predates_its_fields(obj: KubeObject) -> bool:
 
 
 async def mark(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:
-    """Apply the marker under `creator_name`, which must own no other field, because this apply would remove it."""
+    """Apply `applied-by` under `creator_name`, which must own no other field, because this apply would remove it."""
     writer = reconcile.writer
     namespace = {"namespace": obj.namespace} if obj.namespace else {}
     # The uid keeps the apply from creating an object, and from marking a namesake.
-    metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {MARKER_ANNOTATION: writer.name}}
+    metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {APPLIED_BY_ANNOTATION: writer.name}}
     body = {"apiVersion": resource.api_version, "kind": await writer.kind_of(resource), "metadata": metadata}
     return await reconcile.write(resource, obj.key, Request.apply(body, creator_name(reconcile), force=True))
 
 
-async def preserve_marker(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, manager: str) -> KubeObject:
-    """Apply the marker under `creator_name` before a field manager releases it, so that the object stays ours.
+async def preserve_applied_by(
+    reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, manager: str
+) -> KubeObject:
+    """Apply `applied-by` under `creator_name` before a field manager releases it, so that the object stays ours.
 
     The first release does this and not the last, because concurrent releases cannot tell which of them is the last.
     """
-    if owns_marker(obj, manager) and not has_creator(reconcile, obj):
+    if owns_applied_by(obj, manager) and not has_creator(reconcile, obj):
         return await mark(reconcile, resource, obj)
     return obj
 

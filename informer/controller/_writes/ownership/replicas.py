@@ -11,7 +11,7 @@ from typing import Any
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._failures import Refusal
+from informer.controller._failures import LeftUnchanged
 from informer.controller._writes.managed_fields import BEFORE_FIRST_APPLY, Entry, entries
 from informer.controller._writes.noop.merge_patch import value_at
 
@@ -57,7 +57,7 @@ def require_kept(
         remedy = "skip this apply until the autoscaler has changed spec.replicas"
     else:
         remedy = "first apply a body that has only the name and the present value of spec.replicas, with shared=True"
-    raise Refusal(resource, live.key, "would be scaled to one pod").error(
+    raise LeftUnchanged(resource, live.key, "would be scaled to one pod").error(
         f"this apply omits spec.replicas, which would scale {resource} {live.key} from {count} pods to one."
         f" If you mean that, set replicas to 1. To leave the field to an autoscaler, {remedy}"
     )

@@ -16,7 +16,7 @@ from collections.abc import Set
 
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._failures import Refusal
+from informer.controller._failures import LeftUnchanged
 from informer.controller._writes.managed_fields import FieldPath, applied_paths, entries, field_text, fields_of
 from informer.controller._writes.ownership import atomic_values, provenance
 from informer.controller._writes.reconcile_writer import ReconcileWriter
@@ -74,7 +74,7 @@ def _require_held(
 ) -> None:
     for path, loser in taken.items():
         if path not in held:
-            raise Refusal(resource, obj.key, "has a field that someone else has set").error(
+            raise LeftUnchanged(resource, obj.key, "has a field that someone else has set").error(
                 f"{resource} {obj.key} {whose}, so shared=True may only add fields, but the field manager {loser!r}"
                 f" has set {field_text(path)}. Leave that field out, or pass adopt=True to overwrite it{advice}"
             )

@@ -2,7 +2,7 @@
 
 During a reconcile, `add` records each write and reports whether the previous reconcile made the same one. If that write
 had to be repeated because someone undid it, the pipeline passes a `WriteFight` to `add_fights`, which sets aside new
-requests (see `markers.py`). `end_reconcile` then starts or extends an exponential backoff, which the runner reads
+requests (see `metadata_checks.py`). `end_reconcile` then starts or extends an exponential backoff, which the runner reads
 through `wait_seconds`.
 """
 
@@ -27,7 +27,12 @@ from informer.controller._writes.managed_fields import FieldPath
 from informer.controller._writes.noop.server_side_apply import Fingerprint
 from informer.controller._writes.record.fights import WriteFight, spec_revision
 from informer.controller._writes.record.hot_loops import HotLoopDetector
-from informer.controller._writes.record.markers import MARKERS, MIN_REQUEST_SECONDS, MarkerCheck, MarkerChecks
+from informer.controller._writes.record.metadata_checks import (
+    MIN_REQUEST_SECONDS,
+    REQUEST_PATHS,
+    MetadataCheck,
+    MetadataChecks,
+)
 from informer.controller._writes.record.pool import Pool
 from informer.controller._writes.send.results import AppliedPart, Write
 
@@ -75,7 +80,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
         futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
             it failed to change.
         pool: For a create with `generateName`, the objects that were made from the same body.
-        markers: For a write to the reconciled object, whether its labels and annotations stayed as we left them.
+        metadata_check: For a write to the reconciled object, whether its labels and annotations stayed as we left them.
         time: The event loop's time at the write.
     """
 
@@ -91,7 +96,7 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
     omits_replicas: bool = False
     futile_on: int | None = None
     pool: Pool | None = None
-    markers: MarkerCheck | None = None
+    metadata_check: MetadataCheck | None = None
     time: float = msgspec.field(default_factory=_now)
 
     @property
@@ -120,7 +125,7 @@ class History:
 
     Attributes:
         uid: The uid of the reconciled object. Empty for a singleton.
-        marker_checks: Starts the checks that tell a new request from a fight. None if fights cause no backoff.
+        metadata_checks: Starts the checks that tell a new request from a fight. None if fights cause no backoff.
         fights: The writes that the running reconcile had to repeat because someone undid them.
         hot_loop: Counts consecutive reconciles that were each triggered by the writes of the one before.
         races: The number of consecutive reconciles that failed because another writer got there first.
@@ -137,7 +142,7 @@ class History:
     """
 
     uid: str
-    marker_checks: MarkerChecks | None = None
+    metadata_checks: MetadataChecks | None = None
     fights: list[WriteFight] = Factory(list)
     hot_loop: HotLoopDetector = Factory(HotLoopDetector)
     races: int = 0
@@ -157,7 +162,7 @@ class History:
     _has_written: bool = False
     _own_version: str = ""  # of the last write to the reconciled object while it was valid
     _has_broken_object: bool = False  # that write has made the object invalid, and it still is
-    _has_new_request: bool = False  # the running reconcile has removed or reset a marker that was set as a request
+    _has_new_request: bool = False  # the running reconcile has removed or reset what was set as a request
     _repeats: int = 0  # reconciles in the current fight
     _backoff_until: float = -math.inf
     _backoff_revision: int | None = None  # of the reconciled object's spec; None if an edit does not end the backoff
@@ -212,25 +217,25 @@ class History:
     # ------------------------------------------------------------------ fights and requests
 
     def add_fights(self, fights: list[WriteFight], earlier: WriteRecord) -> None:
-        """Note what was undone since the write that `earlier` records. A marker that has lasted is a new request."""
+        """Note what was undone since the write that `earlier` records. If it had lasted, that is a new request."""
         for fight in fights:
             if self._is_new_request(fight, earlier):
                 self._has_new_request = True
             else:
                 self.fights.append(fight)
 
-    def add_own_marker_write(self, write_id: WriteId, before: KubeObject, after: KubeObject) -> None:
-        """Tell the checks of all other writes which markers this write to the reconciled object has changed."""
+    def add_own_metadata_write(self, write_id: WriteId, before: KubeObject, after: KubeObject) -> None:
+        """Tell the checks of all other writes which labels and annotations this write to the reconciled object has changed."""
         for other_id, record in chain(self._earlier.items(), self._current.items()):
-            if record.markers is not None and other_id != write_id:
-                record.markers.add_own_write(before, after)
+            if record.metadata_check is not None and other_id != write_id:
+                record.metadata_check.add_own_write(before, after)
 
     def _is_new_request(self, fight: WriteFight, earlier: WriteRecord) -> bool:
-        if not fight.is_only_over(self.uid, MARKERS):
+        if not fight.is_only_over(self.uid, REQUEST_PATHS):
             return False
-        if earlier.markers is None:  # the earlier apply was skipped as a no-op, so there was no write to check
+        if earlier.metadata_check is None:  # the earlier apply was skipped as a no-op, so there was no write to check
             return self.quiet_seconds(earlier) >= MIN_REQUEST_SECONDS
-        return earlier.markers.have_lasted(fight.fields)
+        return earlier.metadata_check.have_lasted(fight.fields)
 
     def _take_fights(self) -> list[WriteFight]:
         """Return and reset the fights of the reconcile that has ended."""

@@ -6,7 +6,7 @@
   With that precondition, a stale base is harmless, because the server rejects the write.
 - `check_ownership` and `check_lists` raise if the apply would destroy something (`apply_checks.py`). The pipeline then
   checks that the object's owners are alive.
-- `prepare` takes over the fields of `take_fields_of` or preserves the marker, and `send` sends the apply.
+- `prepare` takes over the fields of `take_fields_of` or preserves `applied-by`, and `send` sends the apply.
 - After 409 Conflict, `recover` fetches the live object, and the checks are repeated with that object as the base.
 - `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
 """
@@ -46,7 +46,7 @@ from informer.controller._writes.verbs.apply_decisions import (
     choose_force,
     classify_failure,
     if_repeated,
-    may_release_marker,
+    may_release_applied_by,
     needs_precondition,
 )
 from informer.controller._writes.verbs.apply_errors import explain_rejection
@@ -231,7 +231,7 @@ class Apply(Verb):
     # ------------------------------------------------------------------ stage 4: send
 
     async def prepare(self, attempt: Attempt) -> None:
-        """Try force in a dry run, wait for a new object to age, preserve the marker, or take over fields."""
+        """Try force in a dry run, wait for a new object to age, preserve `applied-by`, or take over fields."""
         if attempt.comparable_base is None:
             return
         base = attempt.comparable_base
@@ -239,8 +239,8 @@ class Apply(Verb):
             await apply_checks.require_takeable(self.reconcile, self._spec, attempt, self._last_record())
         if await would_look_like_creation(self.reconcile, self._spec, base):
             await asyncio.sleep(1)
-        if may_release_marker(self._spec, base):
-            base = await provenance.preserve_marker(self.reconcile, self.resource, base, self._spec.manager)
+        if may_release_applied_by(self._spec, base):
+            base = await provenance.preserve_applied_by(self.reconcile, self.resource, base, self._spec.manager)
         attempt.base = await self._migration.take(base)  # the apply must match the resulting resourceVersion
 
     async def request(self, attempt: Attempt) -> Request:

@@ -17,7 +17,7 @@ from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer.controller._writes import managed_fields
 from informer.controller._writes.ownership import atomic_values
-from informer.controller._writes.ownership.provenance import MARKER_ANNOTATION, Standing
+from informer.controller._writes.ownership.provenance import APPLIED_BY_ANNOTATION, Standing
 from informer.controller._writes.record.history import WriteRecord
 from informer.controller._writes.verbs.apply_spec import ApplySpec, OwnershipMode
 
@@ -38,7 +38,7 @@ def needs_live_base(spec: ApplySpec, cached: KubeObject | None, *, may_be_stale:
     if cached is None:
         return spec.must_not_create or (spec.depends_on_base and bool(spec.preconditions))
     lacks_managers = not managed_fields.entries(cached)  # the informer may have stripped them
-    if lacks_managers and _must_know_who_has_marker(spec, cached):
+    if lacks_managers and _must_know_who_has_applied_by(spec, cached):
         return True
     if not spec.depends_on_base:
         return False
@@ -51,16 +51,16 @@ def needs_live_base(spec: ApplySpec, cached: KubeObject | None, *, may_be_stale:
     return lacks_managers and (bool(spec.take_from) or not has_only_a_controller)
 
 
-def _must_know_who_has_marker(spec: ApplySpec, obj: KubeObject) -> bool:
+def _must_know_who_has_applied_by(spec: ApplySpec, obj: KubeObject) -> bool:
     if spec.is_reconciled and not spec.shared:
-        return MARKER_ANNOTATION in obj.metadata.annotations
-    return may_release_marker(spec, obj)
+        return APPLIED_BY_ANNOTATION in obj.metadata.annotations
+    return may_release_applied_by(spec, obj)
 
 
-def may_release_marker(spec: ApplySpec, obj: KubeObject) -> bool:
-    """Return whether the apply gives up all of its fields, and the marker may be one of them."""
+def may_release_applied_by(spec: ApplySpec, obj: KubeObject) -> bool:
+    """Return whether the apply gives up all of its fields, and `applied-by` may be one of them."""
     releases = spec.mode in {OwnershipMode.RELEASE, OwnershipMode.NAME_ONLY}
-    return releases and MARKER_ANNOTATION in obj.metadata.annotations
+    return releases and APPLIED_BY_ANNOTATION in obj.metadata.annotations
 
 
 def if_repeated(spec: ApplySpec, last: WriteRecord | None, obj: KubeObject | None) -> WriteRecord | None:
@@ -79,7 +79,7 @@ def is_permitted(spec: ApplySpec, obj: KubeObject, last: WriteRecord | None, con
     has_applied_fields = last is not None and last.uid == obj.uid and not last.name_only
     if not spec.shared and not spec.is_name_only:
         return has_applied_fields
-    # Objects of stored format 2 have no marker, so an apply may join the contributions. `choose_force` protects the rest.
+    # Objects of stored format 2 have no `applied-by`, so an apply may join the contributions. `choose_force` protects the rest.
     if spec.mode is OwnershipMode.GIVEN_OWNERS:
         return bool(managed_fields.owner_uids(obj, contributors))  # the first owner would get the object deleted
     return bool(contributors) or has_applied_fields

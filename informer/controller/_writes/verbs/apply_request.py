@@ -11,11 +11,11 @@ from informer._core.objects import KubeObject
 from informer.controller._writes.managed_fields import entries
 from informer.controller._writes.ownership.owner_references import Reference, controller_of, references_of
 from informer.controller._writes.ownership.provenance import (
-    MARKER_ANNOTATION,
+    APPLIED_BY_ANNOTATION,
     creator_name,
     is_default_account,
-    lacks_marker,
-    owns_marker,
+    lacks_applied_by,
+    owns_applied_by,
     sets_no_field,
 )
 from informer.controller._writes.reconcile_writer import ReconcileWriter
@@ -39,13 +39,13 @@ def applied_body(
         del metadata["ownerReferences"]
     body = {**spec.body, "metadata": metadata}
     would_leave_no_trace = spec.mode.claims_object and not owners and sets_no_field(body)
-    if would_leave_no_trace or _needs_marker(reconcile, spec, base):
-        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
+    if would_leave_no_trace or _needs_applied_by(reconcile, spec, base):
+        metadata["annotations"] = {APPLIED_BY_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
     elif _marks_reconciled_kind(reconcile, spec, base):
-        # Keep the value of another operator, which would restore it after each of our applies. Both then own the marker.
-        stored = base.metadata.annotations.get(MARKER_ANNOTATION) if base else None
+        # Keep the value of another operator, which would restore it after each of our applies. Both then own `applied-by`.
+        stored = base.metadata.annotations.get(APPLIED_BY_ANNOTATION) if base else None
         value = stored or reconcile.writer.name
-        metadata["annotations"] = {MARKER_ANNOTATION: value, **(metadata.get("annotations") or {})}
+        metadata["annotations"] = {APPLIED_BY_ANNOTATION: value, **(metadata.get("annotations") or {})}
     return body
 
 
@@ -60,7 +60,7 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
         metadata["resourceVersion"] = base.resource_version if base else _CREATE_ONLY
     metadata |= spec.preconditions
     type_meta = {"apiVersion": spec.resource.api_version, "kind": await reconcile.writer.kind_of(spec.resource)}
-    # Under the usual field manager, the next apply of the same name-only body would remove the marker.
+    # Under the usual field manager, the next apply of the same name-only body would remove `applied-by`.
     manager = creator_name(reconcile) if spec.mode is OwnershipMode.NAME_ONLY and base is None else spec.manager
     return Request.apply(type_meta | body, manager, force=force)
 
@@ -71,14 +71,14 @@ async def dry_run_with_force(reconcile: ReconcileWriter, spec: ApplySpec, attemp
     return await reconcile.writer.dry_run(spec.resource, spec.key, request)
 
 
-# ---------------------------------------------------------------------- the marker
+# ---------------------------------------------------------------------- `applied-by`
 
 
 def must_mark_afterwards(reconcile: ReconcileWriter, spec: ApplySpec, obj: KubeObject) -> bool:
     """Return whether contributions have made an object, and nothing would show that after a person's edit."""
     if not spec.shared or spec.adopt or spec.mode is OwnershipMode.RELEASE:
         return False
-    return not is_default_account(spec.resource, obj) and lacks_marker(reconcile, spec.resource, obj)
+    return not is_default_account(spec.resource, obj) and lacks_applied_by(reconcile, spec.resource, obj)
 
 
 async def would_look_like_creation(reconcile: ReconcileWriter, spec: ApplySpec, base: KubeObject) -> bool:
@@ -97,9 +97,9 @@ async def would_look_like_creation(reconcile: ReconcileWriter, spec: ApplySpec, 
 
 
 def _marks_reconciled_kind(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
-    """Return whether the marker must tell this apply from those that the object's own reconcile makes.
+    """Return whether `applied-by` must tell this apply from those that the object's own reconcile makes.
 
-    Both have the same field manager. The object's own reconcile never adds the marker, but does not remove it either.
+    Both have the same field manager. The object's own reconcile never adds `applied-by`, but does not remove it either.
     """
     if spec.manager != reconcile.writer.name or not reconcile.writer.reconciles(spec.resource):
         return False
@@ -108,12 +108,12 @@ def _marks_reconciled_kind(reconcile: ReconcileWriter, spec: ApplySpec, base: Ba
         return spec.is_part
     own = reconcile.reconciled
     if own and object_id(own.resource, reconcile.key) == object_id(spec.resource, spec.key):  # in any API version
-        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
+        return isinstance(base, KubeObject) and owns_applied_by(base, spec.manager)
     return not spec.is_name_only
 
 
-def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
-    """Return whether only the marker annotation would show that the object is ours after a person edits its content.
+def _needs_applied_by(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
+    """Return whether only the annotation `applied-by` would show that the object is ours after a person edits its content.
 
     If a person changes every field that we applied, our entry in `managedFields` disappears. The next apply
     would then reject the operator's own object. A body with only a name leaves no entry to begin with.
@@ -121,8 +121,8 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
     if spec.adopt:
         return False
     if spec.mode is OwnershipMode.CONTRIBUTION:
-        # It cannot know whether it creates the object, so `Apply.send` adds the marker afterwards.
-        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)
+        # It cannot know whether it creates the object, so `Apply.send` adds `applied-by` afterwards.
+        return isinstance(base, KubeObject) and owns_applied_by(base, spec.manager)
     if spec.mode is OwnershipMode.NAME_ONLY:
         return base is None
     if spec.mode not in {OwnershipMode.GIVEN_OWNERS, OwnershipMode.UNOWNED}:
@@ -135,7 +135,7 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
         return not (has_labels_or_annotations or references_of(spec.body))  # `delete` needs one of them as evidence
     if spec.manager == reconcile.writer.name:
         if has_labels_or_annotations:
-            return False  # these survive an edit of the content just as the marker would
+            return False  # these survive an edit of the content just as `applied-by` would
         controller = controller_of(references_of(spec.body))
         return controller is None or controller["uid"] != reconcile.uid
 
@@ -143,5 +143,7 @@ def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None
     if base is None:
         return True
     if has_labels_or_annotations:
-        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)  # keep it, but do not become a co-owner
-    return base.metadata.annotations.get(MARKER_ANNOTATION) == reconcile.writer.name
+        return isinstance(base, KubeObject) and owns_applied_by(
+            base, spec.manager
+        )  # keep it, but do not become a co-owner
+    return base.metadata.annotations.get(APPLIED_BY_ANNOTATION) == reconcile.writer.name

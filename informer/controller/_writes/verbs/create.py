@@ -21,7 +21,7 @@ from informer.controller._failures import RetryError
 from informer.controller._writes.encode.body import encode_object, locate
 from informer.controller._writes.encode.json_values import Body
 from informer.controller._writes.ownership.owner_references import should_be_owned
-from informer.controller._writes.ownership.provenance import MARKER_ANNOTATION, creator_name, sets_no_field
+from informer.controller._writes.ownership.provenance import APPLIED_BY_ANNOTATION, creator_name, sets_no_field
 from informer.controller._writes.reconcile_writer import ReconcileWriter, may_have_been_stored
 from informer.controller._writes.record.fights import WriteFight, spec_revision
 from informer.controller._writes.record.history import FIGHT_SECONDS, WriteId, WriteRecord
@@ -77,7 +77,7 @@ class Create(Verb):
     async def request(self, attempt: Attempt) -> Request:
         """Return the POST."""
         if sets_no_field(attempt.body):
-            attempt.set_metadata("annotations", {MARKER_ANNOTATION: self.reconcile.writer.name})
+            attempt.set_metadata("annotations", {APPLIED_BY_ANNOTATION: self.reconcile.writer.name})
         type_meta = {
             "apiVersion": self.resource.api_version,
             "kind": await self.reconcile.writer.kind_of(self.resource),

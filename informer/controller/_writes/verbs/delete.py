@@ -19,7 +19,7 @@ from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer.controller._failures import Refusal
+from informer.controller._failures import LeftUnchanged
 from informer.controller._writes.events import NOT_DELETED
 from informer.controller._writes.managed_fields import managers_of
 from informer.controller._writes.ownership import adoption, omitted_parents, provenance
@@ -153,7 +153,7 @@ class Delete(Verb):
             return
         if _is_retained_claim(self.resource, obj):
             # Leaving it could leak a volume of the operator's own StatefulSet, and deleting it could destroy a user's.
-            raise Refusal(self.resource, self.key, "was created for a StatefulSet and has no owner").error(
+            raise LeftUnchanged(self.resource, self.key, "was created for a StatefulSet and has no owner").error(
                 f"{self.resource} {self.key} is not deleted, because Kubernetes has created it for a StatefulSet, and"
                 " it does not show whose it is. Set the StatefulSet's persistentVolumeClaimRetentionPolicy instead of"
                 " deleting its claims (that misses the claims of replicas that are already scaled away), or pass"
@@ -163,7 +163,7 @@ class Delete(Verb):
             )
         if self._foreign is None:
             await adoption.require_no_earlier_owner(self.reconcile, self.resource, obj)
-            raise Refusal(self.resource, self.key, _NOT_OURS).error(
+            raise LeftUnchanged(self.resource, self.key, _NOT_OURS).error(
                 f"{self.resource} {self.key} belongs to someone else, so it is not deleted. If you mean an object that"
                 " this operator creates, pass foreign=False to leave any other without an error. To delete the object"
                 " whoever has created it, pass foreign=True"
@@ -180,7 +180,7 @@ class Delete(Verb):
         if should_warn and reconcile.reconciled:
             reconcile.history.left_uids.add(obj.uid)
             subject = reconcile.reconciled
-            cause = Refusal(self.resource, self.key, _NOT_OURS).event_text(reconcile.namespace)
+            cause = LeftUnchanged(self.resource, self.key, _NOT_OURS).event_text(reconcile.namespace)
             message = f"{cause}, so it is not deleted"
             reconcile.writer.events.record(subject.resource, subject.object, NOT_DELETED, message, warning=True)
 

@@ -1,10 +1,10 @@
-"""Tell a new request from a write fight over a *marker*, which is a label or an annotation of the reconciled object.
+"""Tell a new request from a write fight over a label or an annotation of the reconciled object.
 
-A user asks for work by setting a marker, such as Argo CD's annotation `refresh`, and the reconcile removes or resets it.
+A user asks for work by setting one, such as Argo CD's annotation `refresh`, and the reconcile removes or resets it.
 Each request therefore repeats the same write, just as a fight does. The difference is that our write lasts for a while.
 
 The time between our own two writes would not show that, because it includes a slow reconcile, the wait for a worker and
-any backoff. `MarkerChecks` therefore looks at the cached object a fixed time after each write.
+any backoff. `MetadataChecks` therefore looks at the cached object a fixed time after each write.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from collections.abc import Callable, Mapping, Sequence
 from informer._core.objects import KubeObject
 from informer.controller._writes.managed_fields import Path
 
-MARKERS: Sequence[Path] = (("metadata", "labels"), ("metadata", "annotations"))
-"""Where the markers are. Finalizers and owner references are not markers, because nobody requests work with them."""
+REQUEST_PATHS: Sequence[Path] = (("metadata", "labels"), ("metadata", "annotations"))
+"""Where a request can be. Finalizers and owner references are left out, because nobody requests work with them."""
 MIN_REQUEST_SECONDS = 3.0
-"""A marker that is set again sooner than this after our write is part of a fight."""
+"""A label or an annotation that is set again sooner than this after our write is part of a fight."""
 
 
-class MarkerCheck:
-    """Says which markers of one write to the reconciled object cannot be a request if that write has to be repeated.
+class MetadataCheck:
+    """Says which labels and annotations of a write to the reconciled object are no request if the write is repeated.
 
-    These are the markers that someone changed within `MIN_REQUEST_SECONDS`, and those that we changed ourselves.
+    These are the ones that someone changed within `MIN_REQUEST_SECONDS`, and those that we changed ourselves.
     """
 
     def __init__(self) -> None:
@@ -32,43 +32,43 @@ class MarkerCheck:
         self._changed: set[Path] = set()
 
     def complete(self, written: Mapping[Path, object], later: Mapping[Path, object]) -> None:
-        """Compare the markers that we wrote with those that the object has once that time has passed."""
+        """Compare the values that we wrote with those that the object has once that time has passed."""
         self._is_complete = True
         self._changed |= _differences(written, later)
 
     def add_own_write(self, before: KubeObject, after: KubeObject) -> None:
-        """Exclude the markers that another of our writes has changed, because an operator sends itself no requests."""
-        self._changed |= _differences(_markers_of(before), _markers_of(after))
+        """Exclude what another of our writes has changed, because an operator sends itself no requests."""
+        self._changed |= _differences(_labels_and_annotations(before), _labels_and_annotations(after))
 
     def have_lasted(self, paths: Sequence[Path]) -> bool:
-        """Return whether these markers kept their values. A path may also name all labels or all annotations."""
+        """Return whether these paths kept their values. A path may also name all labels or all annotations."""
         if not self._is_complete:
             return False
         return not any(changed[: len(path)] == path for changed in self._changed for path in paths)
 
 
-class MarkerChecks:
+class MetadataChecks:
     """The timers of one controller's unfinished checks."""
 
     def __init__(self) -> None:
-        self._timers: dict[MarkerCheck, asyncio.TimerHandle] = {}
+        self._timers: dict[MetadataCheck, asyncio.TimerHandle] = {}
 
-    def start(self, written: KubeObject, get_cached: Callable[[], KubeObject | None]) -> MarkerCheck:
+    def start(self, written: KubeObject, get_cached: Callable[[], KubeObject | None]) -> MetadataCheck:
         """Start the check for a write that has returned this object."""
-        check = MarkerCheck()
+        check = MetadataCheck()
         loop = asyncio.get_running_loop()
         self._timers[check] = loop.call_later(
-            MIN_REQUEST_SECONDS, self._finish, check, _markers_of(written), get_cached
+            MIN_REQUEST_SECONDS, self._finish, check, _labels_and_annotations(written), get_cached
         )
         return check
 
     def _finish(
-        self, check: MarkerCheck, written: Mapping[Path, object], get_cached: Callable[[], KubeObject | None]
+        self, check: MetadataCheck, written: Mapping[Path, object], get_cached: Callable[[], KubeObject | None]
     ) -> None:
         del self._timers[check]
         cached = get_cached()
         if cached is not None:
-            check.complete(written, _markers_of(cached))
+            check.complete(written, _labels_and_annotations(cached))
 
     def cancel(self) -> None:
         """Cancel all timers, which would otherwise keep the caches of a stopped controller in memory."""
@@ -77,9 +77,9 @@ class MarkerChecks:
         self._timers.clear()
 
 
-def _markers_of(obj: KubeObject) -> dict[Path, object]:
+def _labels_and_annotations(obj: KubeObject) -> dict[Path, object]:
     metadata = obj["metadata"]
-    return {(*path, name): value for path in MARKERS for name, value in (metadata.get(path[-1]) or {}).items()}
+    return {(*path, name): value for path in REQUEST_PATHS for name, value in (metadata.get(path[-1]) or {}).items()}
 
 
 def _differences(one: Mapping[Path, object], other: Mapping[Path, object]) -> set[Path]:
