@@ -9,6 +9,7 @@ it rejects a whole response if one item has `NaN`, a lone surrogate or too deep 
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -66,9 +67,17 @@ class _WireEvent(Struct, gc=False):
     object: Raw
 
 
+def _float(text: str) -> float:
+    """Parse a float in place of msgspec, which takes 10 µs for one such as `1e308`, or 2 s for an object full of them."""
+    number = float(text)
+    if math.isinf(number):
+        raise ValueError("Number out of range")
+    return number
+
+
 _list = msgspec.json.Decoder(_WireList).decode
 _event = msgspec.json.Decoder(_WireEvent).decode
-_any = msgspec.json.Decoder().decode
+_any = msgspec.json.Decoder(float_hook=_float).decode
 _raw_any = msgspec.json.Decoder(Raw).decode
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
 

@@ -329,3 +329,11 @@ def test_excerpt_is_escaped_and_truncated() -> None:
     assert raw_json.excerpt(b"a\nb\xff\x1b") == "'a\\nb\\xff\\x1b'"
     assert len(raw_json.excerpt(b"x" * 1000)) < 100
     assert raw_json.excerpt(memoryview(b"x" * 1000)).endswith("…")
+
+
+def test_floats_at_the_ends_of_their_range() -> None:
+    """When a float is near its limits, it should have the value that `json` reads, and beyond them it should be refused."""
+    raw = b"[1e308, -1.7976931348623157e+308, 5e-324, 1e-400, 0.1, 1.0, 1E23]"
+    assert repr(raw_json.decode_json(raw)) == repr(json.loads(raw))
+    with pytest.raises(ValueError, match="Number out of range"):
+        raw_json.decode_json(b"[-1e309]")
