@@ -40,6 +40,7 @@ class _Node:
     below: dict[str, _Node] = field(factory=dict)
     each: _Node | None = None
     accepted: set[bytes] = field(factory=set)
+    value_in: Callable[[Any], Any] = field(init=False)  # reads a named child from its decoded parent
 
     def add(self, steps: Steps, rule: ValueValidator) -> bool:
         """Add a validator at a path. Return False on a conflict, such as `limits.cpu` when `limits[*]` is present."""
@@ -60,14 +61,21 @@ class _Node:
             return False
         return self.below.setdefault(step, _Node()).add(rest, rule)
 
-    def fine(self, value: Any) -> bool:
+    def fine(self, values: Iterable[Any]) -> bool:
+        """Validate all values at this path in one call, so that a field costs no Python code for the items that lack it."""
+        present = filter(None, values)
         if self.rules:
-            return self.accepts(bytes(value))
-        if value is None:
-            return True
+            return all(map(self.accepts, map(bytes, present)))
         if self.each is not None:
-            return all(map(self.each.fine, value.values() if isinstance(value, dict) else value))
-        return all(map(_Node.fine, self.below.values(), msgspec.structs.astuple(value), strict=True))
+            parts: list[Any] = []
+            for value in present:
+                parts += value.values() if isinstance(value, dict) else value
+            return self.each.fine(parts)
+        parents = [*present]
+        for node in self.below.values():  # noqa: SIM110 - a generator expression is slower
+            if not node.fine(map(node.value_in, parents)):
+                return False
+        return True
 
     def accepts(self, text: bytes) -> bool:
         if not text or text in self.accepted:  # an absent field is no problem
@@ -96,6 +104,7 @@ class _Node:
                 default, kind = kind(), kind | None
             fields.append((f"f{i}", kind, default))
             names[f"f{i}"] = name
+            node.value_in = attrgetter(f"f{i}")
         return msgspec.defstruct("Projected", fields, rename=names, gc=False, frozen=True)
 
     def plain_leaves(self, prefix: str = "") -> Iterator[tuple[str, _Node]]:
@@ -137,7 +146,7 @@ class _Tree:
                 return False
             # An explicit loop, because a generator expression would cost as much as the decoding.
             for get, node in self._others:
-                if not node.fine(get(found)):
+                if not node.fine((get(found),)):
                     return False
         except Exception:  # noqa: BLE001 - a parent is null, the JSON is invalid, or a user's rule raised
             return False
@@ -224,17 +233,18 @@ def find(raw: bytes, steps: Steps, *, absent: bool = False, judge: ValueValidato
             member = _raw_members(raw).get(step, b"")
             return descend((*path, step), bytes(member), steps[1:]) if member or (absent and len(steps) == 1) else ()
         if opening == b"{":
-            return each(path, object_members(raw).items(), steps[1:])
+            return each(path, _raw_members(raw).items(), steps[1:])
         if opening == b"[" and step is None:
-            return each(path, enumerate(list_elements(raw)), steps[1:])
+            return each(path, enumerate(_raw_elements(raw)), steps[1:])
         if path and raw == b"null":
             return ()
         return (Found(path, raw, "a list or an object" if step is None else "an object"),)
 
-    def each(path: tuple[str | int, ...], parts: Iterable[tuple[str | int, bytes]], steps: Steps) -> Iterator[Found]:
+    def each(path: tuple[str | int, ...], parts: Iterable[tuple[str | int, Raw]], steps: Steps) -> Iterator[Found]:
         # A list can only have 500,000 items if they are so short that they repeat, so each is searched only once.
         without_results: set[bytes] = set()
-        for key, part in parts:
+        for key, view in parts:
+            part = bytes(view)
             if part not in without_results:
                 without_results.add(part)
                 for found in descend((*path, key), part, steps):
@@ -266,8 +276,12 @@ def list_elements(raw: bytes) -> Sequence[bytes]:
     Raises:
         ValueError: The input is not a valid JSON list.
     """
+    return [*map(bytes, _raw_elements(raw))]
+
+
+def _raw_elements(raw: bytes) -> list[Raw]:
     try:
-        return [bytes(element) for element in _elements(raw)]
+        return _elements(raw)
     except DECODE_ERRORS as error:
         raise ValueError(f"not readable as JSON: {error}") from None
 

@@ -187,7 +187,8 @@ def parsed(check: FieldCheck) -> ParsedCheck:
 
 
 def _is_list_of_objects(raw: bytes) -> bool:
-    return raw.startswith(b"[") and all(item.startswith((b"{", b"[", b"n")) for item in fields.list_elements(raw))
+    items = islice(_find(raw, (None,)), _SAMPLE_SIZE)
+    return raw.startswith(b"[") and all(item.raw.startswith((b"{", b"[", b"n")) for item in items)
 
 
 def _with_lists(raw: bytes, steps: Steps) -> Steps:

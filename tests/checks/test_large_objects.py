@@ -53,10 +53,21 @@ def test_repeated_valid_item_is_judged_once() -> None:
 def test_hint_for_nested_lists_needs_few_passes() -> None:
     """When 300 nested lists stand in place of an object, it should not parse each of them again for each level."""
     nested = json.loads("[" * 300 + "{}" + "]" * 300)
-    with mock.patch.object(fields, "list_elements", wraps=fields.list_elements) as parse:
+    with mock.patch.object(fields, "_elements", wraps=fields._elements) as parse:
         (problem,) = checks.duration("spec.route.timeout")(with_spec({"route": nested}))
     assert problem.path_text == "spec.route"
-    assert parse.call_count < 30
+    assert 0 < parse.call_count < 30
+
+
+def test_fields_that_the_items_lack_cost_no_calls() -> None:
+    """When a dozen checks name fields that 1,000 items lack, an informer should not visit each item for each check."""
+    validate = Validator([checks.duration(f"spec.items[*].field{number}") for number in range(12)], None)
+    items = [{"name": str(number)} for number in range(1000)]
+    with mock.patch.object(fields._Node, "fine", autospec=True, side_effect=fields._Node.fine) as fine:
+        assert not validate(with_spec({"items": items}))[1]
+    assert 12 < fine.call_count < 20
+    problems = validate(with_spec({"items": [*items, None, {"field11": 0}]}))[1]
+    assert [problem.path_text for problem in problems] == ["spec.items[1001].field11"]
 
 
 def test_hint_for_a_misspelled_path_compares_few_names() -> None:
