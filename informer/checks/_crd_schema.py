@@ -79,8 +79,9 @@ class SchemaCheck:
     - A number that the server accepts only because it converts it, such as 0 for `minimum: 0.5`, or 97 for `enum: [a]`.
     - An empty list in place of a string with a `format`.
     - An empty or unknown field in the `metadata` of an embedded resource, if it violates the schema. The server drops it.
-    - An object that would take more than about two seconds to check, such as one with 500,000 items that each get 30
-      defaults. The work is counted, so the verdict does not depend on the machine.
+    - An object that exceeds a limit on work, which takes one or two seconds to reach. An example is 500,000 empty items
+      that each get four defaults, or are compared with the branches of a `oneOf`. The work is counted, so the verdict
+      does not depend on the machine.
 
     Attributes:
         versions: The names of the CRD's versions, with the storage version first.
@@ -132,7 +133,7 @@ class SchemaCheck:
         try:
             yield from self._compiled[version].problems(value, fields.Values(obj.raw))
         except WorkLimitError:
-            yield Problem((), "", _TOO_MUCH_WORK)
+            yield Problem((), "", _TOO_MUCH_WORK, no_command="use kubectl edit")
 
     def _version_of(self, value: Mapping[str, Any]) -> str:
         return str(value.get("apiVersion", "")).rpartition("/")[2] or self.versions[0]

@@ -18,6 +18,11 @@ UNJUDGED = frozenset(
 )
 
 
+def is_judged(name: str) -> bool:
+    """Return whether `problem` can reject a value for this format."""
+    return name in _RANGES or name.replace("-", "") in _STRINGS
+
+
 def problem(name: str, value: object, kind: str) -> str | None:
     """Return why a value does not have a format, or None. An unknown format, or one for another type, gives None.
 

@@ -305,7 +305,7 @@ def _format(schema: Schema) -> _ClassRules:
         reason = openapi_formats.problem(name, value, declared_type)
         return (Violation(reason, f"the format {name}"),) if reason else ()
 
-    if name:
+    if openapi_formats.is_judged(name):  # Istio's CRDs have `format: string` on most fields, which must cost no work.
         yield (str, *_NUMBERS), has_format
 
 

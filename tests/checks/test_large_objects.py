@@ -126,7 +126,8 @@ def test_object_that_multiplies_the_work_is_refused(items: dict[str, Any], spec:
     check = list_of(items)
     assert not [*check(with_spec(spec))]
     with mock.patch.object(work_limit, "MAX_STEPS", work_limit.MAX_STEPS // 250):  # for 6 kB instead of 1.5 MB
-        assert [str(problem) for problem in check(with_spec(spec))] == [TOO_MUCH]
+        (problem,) = check(with_spec(spec))
+    assert (str(problem), problem.no_command) == (TOO_MUCH, "use kubectl edit")
 
 
 @pytest.mark.parametrize(
@@ -160,6 +161,13 @@ def test_largest_ordinary_object_is_within_the_limit(check: checks.SchemaCheck, 
     """When an ordinary object has a fiftieth of 1.5 MB, it should need less than a fiftieth of the limit on work."""
     with mock.patch.object(work_limit, "MAX_STEPS", work_limit.MAX_STEPS // 50):
         assert not [*check(with_spec(spec))]
+
+
+@pytest.mark.parametrize("name", ["string", "password"])
+def test_format_that_accepts_everything_is_no_work(name: str) -> None:
+    """When the API server ignores a format, as Istio's `string`, it should not bring an object closer to the limit."""
+    with mock.patch.object(work_limit, "MAX_STEPS", 100):
+        assert not [*list_of(TEXT | {"format": name})(with_spec(["a" * 1000]))]
 
 
 def test_too_many_passwords_hide_reasons_without_a_search() -> None:
