@@ -1,7 +1,5 @@
 """`python -m informer`: see `informer._cli`."""
 
-from __future__ import annotations
-
 import sys
 
 from informer._cli.main import main as _main

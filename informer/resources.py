@@ -5,8 +5,6 @@ the same API path, so the two share one informer. A constant names the stable ve
 may not serve yet. For a custom resource, or for an alpha or beta API, construct a `Resource` yourself.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from informer._core.resource import Resource

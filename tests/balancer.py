@@ -1,7 +1,5 @@
 """A TCP balancer on the loopback interface. Its own kernel answers keepalives, whatever has become of the server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

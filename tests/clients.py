@@ -4,8 +4,6 @@ Tests that take the `client` parameter run with both, and so do those in `tests/
 they are skipped where it is not installed.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 from typing import Any

@@ -8,8 +8,6 @@ INFORMER_TEST_HOST=ticking makes every virtual clock a `TickingLoop`'s; tests ma
 Tests marked `coarse_too` also run on a `CoarseLoop`, which has uvloop's timers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

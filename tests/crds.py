@@ -1,7 +1,5 @@
 """A small CustomResourceDefinition, for tests that install one."""
 
-from __future__ import annotations
-
 import kubernetes_asyncio
 import pytest
 

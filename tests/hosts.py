@@ -1,7 +1,5 @@
 """The event loops that programs bring."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """Kubeconfigs and exec plugins for the tests of `informer.connect`."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

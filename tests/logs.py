@@ -1,7 +1,5 @@
 """The records of loggers: as pytest keeps them (`Log`), or kept from it, since it formats every traceback (`keeping`)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """An OIDC provider on loopback, with the habits of the public ones. It is the API server as well."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

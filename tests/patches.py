@@ -1,7 +1,5 @@
 """The patch in a fix command, before anybody has said which value is right."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -4,8 +4,6 @@ A test simulates an outage by stopping its server, while its clients go on conne
 port, both tests would see stray requests, and the first could not restart its server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Children of tests: none is waited for without end, and Ctrl-C reaches them wherever the tests run."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """The library's private ways to send a request, for tests that hold a client instead of its `Transport`."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the tests of the store and of what stands on it share: objects, events, and a handler that checks what it is told."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Sequence

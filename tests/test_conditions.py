@@ -1,7 +1,5 @@
 """The verdict of each condition, for each representation of an object. tests/real compares them with kubectl's."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The constraints files hold what pyproject.toml asks for, so that nothing is installed in a version that nobody tested."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import tomllib

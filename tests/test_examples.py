@@ -1,7 +1,5 @@
 """Property tests take the same examples each time: see conftest.py."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Work and memory grow no faster than the job. The tests count executed lines and bytes, and never time."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

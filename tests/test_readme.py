@@ -1,7 +1,5 @@
 """The README is true: its programs run, its log line is what is logged, its links and commands exist."""
 
-from __future__ import annotations
-
 import logging
 import re
 from pathlib import Path

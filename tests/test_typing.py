@@ -1,7 +1,5 @@
 """A type checker finds the mistakes of a program that uses the packages."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

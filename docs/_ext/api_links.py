@@ -1,7 +1,5 @@
 """Link the public names in the text and in signatures to the reference."""
 
-from __future__ import annotations
-
 import builtins
 import importlib
 from typing import Any
@@ -33,11 +31,17 @@ def _resolve(app: Any, env: Any, node: Any, contnode: Any) -> Any:
         name, module = module, ""
     try:
         entry = PUBLIC.get(id(getattr(importlib.import_module(module), name)))
-    except (ImportError, AttributeError, ValueError):  # a bare name is one that is imported for annotations only
+    except (
+        ImportError,
+        AttributeError,
+        ValueError,
+    ):  # a bare name is one that is imported for annotations only
         entry = find(name, node["refdoc"])
     if entry is None:
         return None
-    return env.get_domain("py").resolve_xref(env, node["refdoc"], app.builder, "obj", entry.name, node, contnode)
+    return env.get_domain("py").resolve_xref(
+        env, node["refdoc"], app.builder, "obj", entry.name, node, contnode
+    )
 
 
 def _target(code: nodes.literal, page: str) -> str | None:
@@ -47,7 +51,9 @@ def _target(code: nodes.literal, page: str) -> str | None:
     in_table = page.startswith("reference") and isinstance(row, nodes.row)
     if in_table and row.index(code.parent.parent) == 2:
         text = f"{row[0].astext()}.{text}"
-    is_clear = in_table or "." in text or (text[:1].isupper() and text not in _COMMON_WORDS)
+    is_clear = (
+        in_table or "." in text or (text[:1].isupper() and text not in _COMMON_WORDS)
+    )
     if is_clear and (entry := find(text, page)):
         return entry.name
     owner, _, member = text.rpartition(".")
@@ -60,11 +66,20 @@ def _link_names(app: Any, doctree: nodes.document) -> None:
     page = app.env.docname
     for code in list(doctree.findall(nodes.literal)):
         if isinstance(code.parent, nodes.paragraph) and (target := _target(code, page)):
-            link = addnodes.pending_xref("", refdomain="py", reftype="obj", reftarget=target, refdoc=page, in_text=True)
+            link = addnodes.pending_xref(
+                "",
+                refdomain="py",
+                reftype="obj",
+                reftarget=target,
+                refdoc=page,
+                in_text=True,
+            )
             code.replace_self(link)
             link += code
     for link in doctree.findall(addnodes.pending_xref):
-        if link["reftarget"] in vars(builtins):  # else `object` would lead to `Context.object`
+        if link["reftarget"] in vars(
+            builtins
+        ):  # else `object` would lead to `Context.object`
             link["reftarget"] = f"builtins.{link['reftarget']}"
 
 

@@ -1,7 +1,5 @@
 """Generates dashboard.json, the Grafana dashboard. Run it as `python docs/observability/dashboard.py`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Rejects an argument of the wrong type, as `informer._core.arguments` does, which this folder may not import."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterable
 from typing import Final

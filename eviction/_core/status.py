@@ -3,8 +3,6 @@
 `read_response` takes the raw parts of a response. `read_exception` extracts them from any client's exception.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Mapping

@@ -5,8 +5,6 @@ if the program has finished its work on the node and called `uncordon`, for exam
 use another client and another thread, so the two meet in this module.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from typing import Final

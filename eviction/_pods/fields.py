@@ -1,7 +1,5 @@
 """Read the fields of a pod or a PodDisruptionBudget, whether it is a dict, a model or an informer's object."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from enum import Enum

@@ -1,7 +1,5 @@
 """Paces the reflector's requests: exponential backoff after failures, and a rate limiter that always applies."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -1,7 +1,5 @@
 """Finds the gaps for which a read with `require_complete=True` raises, and tells when that read would succeed again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The queue of changes that wait for one handler. If the handler falls too far behind, changes are merged by key."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """Detects and logs that a list has different objects with the same key, because a cache can hold only one of them."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Logs the reflector's failed requests and its recovery, without flooding the log during an outage."""
 
-from __future__ import annotations
-
 import logging
 
 from attrs import define, field

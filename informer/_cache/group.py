@@ -1,7 +1,5 @@
 """`CacheGroup`: a summary of the caches of an informer that watches a list of namespaces."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

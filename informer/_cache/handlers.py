@@ -11,8 +11,6 @@ therefore stays in the queue until its turn, where it counts as backlog, can be 
 removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

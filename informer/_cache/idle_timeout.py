@@ -1,7 +1,5 @@
 """Decides when to abandon a silent watch connection, which may be dead even though no error has occurred."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import itertools

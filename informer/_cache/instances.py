@@ -1,7 +1,5 @@
 """The views of a cache whose objects are stored together with their model instances."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, override
 

@@ -8,8 +8,6 @@ There are three occasions:
 - A list `replaces_watch`, because watches keep failing.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable

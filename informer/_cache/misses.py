@@ -4,8 +4,6 @@ The cached keys decide whether a kind has namespaces. `Resource.namespaced` cann
 that every custom resource is namespaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

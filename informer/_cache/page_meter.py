@@ -1,7 +1,5 @@
 """Measures how quickly the pages of a list arrive, so that `Pagination` can choose their size."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

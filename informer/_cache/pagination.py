@@ -32,8 +32,6 @@ A new size never applies to the remaining pages of a list. Kubernetes does not p
 pages, and a source whose continue token is a page number would silently skip objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import define, field

@@ -1,7 +1,5 @@
 """The hook through which a lister tells the calling reconcile what it has read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from contextvars import ContextVar
 from functools import cached_property

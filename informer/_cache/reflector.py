@@ -11,8 +11,6 @@
 Errors of the server, the network or an object never end the reflector.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -12,8 +12,6 @@ up to date.
 - A watch that is renewed over a new connection (see `Renewals`) counts as a single watch for these rules.
 """
 
-from __future__ import annotations
-
 import enum
 import logging
 import math

@@ -4,8 +4,6 @@ A renewal costs one request, and recovers from a connection that has died withou
 however, renewals would cause full relists that the open watch does not need, so they are paused for those servers.
 """
 
-from __future__ import annotations
-
 import math
 
 from attrs import define, field

@@ -4,8 +4,6 @@ A restored server accepts our `resourceVersion`, which lies in its future, and t
 (kubernetes#107457). After a long silence, the reflector therefore compares the server's version with ours.
 """
 
-from __future__ import annotations
-
 from attrs import define, field
 
 SILENT_SECONDS = 299.0

@@ -4,8 +4,6 @@ The library's own sources enforce their timeouts. A custom source may not, and i
 or `stale` without any explanation. The call is never cancelled, because a source may be that slow and still correct.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

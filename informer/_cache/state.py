@@ -5,8 +5,6 @@ dict operations, which are atomic. A relist builds a separate new state and then
 all of a relist or none of it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import chain

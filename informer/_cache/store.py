@@ -2,8 +2,6 @@
 wakes waiting callers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from bisect import bisect_left, bisect_right, insort

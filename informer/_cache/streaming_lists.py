@@ -1,7 +1,5 @@
 """Decides, without any I/O, whether the reflector's next list is a streaming list."""
 
-from __future__ import annotations
-
 from attrs import define
 
 from informer._core.errors import ApiError, InformerError, TooManyBadObjectsError

@@ -1,3 +1,1 @@
 """The `kube-informer` command, with the subcommands `scan`, `watch`, `drain` and `demo`."""
-
-from __future__ import annotations

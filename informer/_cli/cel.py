@@ -6,8 +6,6 @@ it raises an error for invalid input. Validation ratcheting lets an already inva
 false, but not if the rule raises an error (observed on Kubernetes 1.36).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Builds the checks for the options `--check`, `--crd-schema` and `--crd-file`."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The `demo` command. It shows an invalid object, an outage and a blocked eviction on an in-process fake API server."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
@@ -11,19 +9,17 @@ import textwrap
 import time
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import define, field, frozen
 
 from eviction import EvictionThrottle, PodRef, evict_node
 from informer import InformerFactory, Metadata, Resource
 from informer._cli import render
+from informer._client.generated_package import client
 from informer.checks._formats import parse_duration
-
-if TYPE_CHECKING:
-    from kubernetes_asyncio.client import ApiClient
-
-    from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer
+from informer.testing.eviction import BUDGETS, PODS, FakeEvictions, budget
 
 NODEPOOLS = Resource("example.com", "v1", "nodepools", kind="NodePool")
 _SECONDS = 10.0  # The timeout of each step.
@@ -51,9 +47,6 @@ class NodePool:
 
 async def run(options: argparse.Namespace) -> int:
     """Run all scenes. Return 0 if every step had the outcome that the demo describes, and otherwise 1."""
-    from informer.testing import FakeApiServer  # noqa: PLC0415 - only the demo needs a server
-    from informer.testing.eviction import BUDGETS, PODS  # noqa: PLC0415
-
     screen = Screen(options.pace, render.Style.of(sys.stdout), shutil.get_terminal_size((120, 24)).columns)
     log = logging.getLogger("informer")
     log.addHandler(screen)
@@ -75,8 +68,7 @@ def _pool(name: str, timeout: str) -> dict[str, Any]:
     return {"metadata": {"name": name, "namespace": "shop"}, "spec": {"nodeDrainTimeout": timeout}}
 
 
-async def _typed_client(api: ApiClient, screen: Screen) -> None:
-    from informer._client.generated_package import client  # noqa: PLC0415 - imports aiohttp
+async def _typed_client(api: client.ApiClient, screen: Screen) -> None:
 
     await screen.scene("A typed client decodes the whole list, or nothing")
     listed = await client.CustomObjectsApi(api).list_cluster_custom_object(
@@ -91,7 +83,7 @@ async def _typed_client(api: ApiClient, screen: Screen) -> None:
         screen.fact(f"{len(timeouts)} drain timeouts should not have been readable", happened=False)
 
 
-async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> None:
+async def _informer(server: FakeApiServer, api: client.ApiClient, screen: Screen) -> None:
     deleted: list[str] = []
     async with InformerFactory(api) as factory:
         await screen.scene("kube-informer decodes each object separately")
@@ -123,8 +115,7 @@ async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> No
         screen.fact("the server is back, and the handler is told that pool-07 was deleted", happened)
 
 
-async def _eviction(server: FakeApiServer, api: ApiClient, screen: Screen) -> None:
-    from informer.testing.eviction import BUDGETS, PODS, FakeEvictions, budget  # noqa: PLC0415
+async def _eviction(server: FakeApiServer, api: client.ApiClient, screen: Screen) -> None:
 
     await screen.scene("A PodDisruptionBudget keeps a node from being drained, and a controller tries 100 times")
     FakeEvictions(server)

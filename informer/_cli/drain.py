@@ -5,8 +5,6 @@
 3. Print the result and how to undo the command's own cordons, even after Ctrl-C or SIGTERM (`_finish`).
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """Show the progress of a drain: as a live summary on a terminal, and otherwise as one plain line for each change."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys
@@ -10,6 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple, TextIO
+lazy import termios
 
 from eviction import NodeProgress
 from informer._cli.render import count
@@ -209,7 +208,6 @@ def _set_echo(terminal: TextIO, *, on: bool) -> bool:
     """Turn the terminal's echo on or off if that is possible, and return whether the setting was changed."""
     if sys.platform == "win32":  # the Windows console echoes keys only while a program reads input
         return False
-    import termios  # noqa: PLC0415 - not on Windows
 
     with suppress(OSError):  # raised if this is not the process's controlling terminal
         # Changing the terminal's settings from a background job would stop the job with SIGTTOU.

@@ -1,7 +1,5 @@
 """Parse the options of the `drain` command. Options that kubectl also has use the same spelling and the same values."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Formats the command line's error messages. Each is one line, which usually ends with what to try next."""
 
-from __future__ import annotations
-
 from informer._cache.pagination import BROKEN_RESPONSE_REASONS
 from informer._core.errors import ApiError
 from informer._core.problems import excerpt

@@ -3,8 +3,6 @@
 The API server's OpenAPI document covers built-in kinds and CRDs alike, and every authenticated user may read it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The entry point of the command line. It runs a command and converts exceptions to a message and an exit code."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
@@ -14,6 +12,9 @@ from contextlib import contextmanager
 from informer._cli.errors import CommandError, one_line
 from informer._cli.parser import parse
 from informer._client.connection.errors import ConfigError
+
+# Each command loads only what it needs.
+lazy from informer._cli import demo, drain, scan, scan_error, watch
 
 CANNOT_LOOK, PIPE_CLOSED, INTERRUPTED = 2, 141, 130
 
@@ -50,16 +51,15 @@ async def execute(options: argparse.Namespace) -> int:
 async def _run(options: argparse.Namespace) -> int:
     match options.command:
         case "scan" if options.error is not None:
-            from informer._cli.scan_error import run  # noqa: PLC0415 - each command loads what it needs
+            return await scan_error.run(options)
         case "scan":
-            from informer._cli.scan import run  # noqa: PLC0415
+            return await scan.run(options)
         case "drain":
-            from informer._cli.drain import run  # noqa: PLC0415
+            return await drain.run(options)
         case "watch":
-            from informer._cli.watch import run  # noqa: PLC0415
+            return await watch.run(options)
         case _:
-            from informer._cli.demo import run  # noqa: PLC0415
-    return await run(options)
+            return await demo.run(options)
 
 
 def _fail(message: str) -> int:

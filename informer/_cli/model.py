@@ -1,7 +1,5 @@
 """Implements `--model package.module:Class`, which validates objects against the user's model class."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Defines and validates the command-line arguments."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import textwrap

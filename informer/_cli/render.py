@@ -1,7 +1,5 @@
 """Formats scan reports as tables, JSON and YAML."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Resolves a name such as `np`, `NodePool` or `nodepools.hypershift.openshift.io` to a resource, using discovery."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ the policy requires the whole list or map to be unchanged. For a required field 
 allows the update if the field was already absent or null.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence

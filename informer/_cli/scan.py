@@ -1,7 +1,5 @@
 """The `scan` command, which lists a resource once and reports every invalid object."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import sys

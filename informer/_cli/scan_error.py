@@ -1,7 +1,5 @@
 """The `scan --error` command. It supplies `informer._diagnosis` with data from the cluster and prints the result."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import os

@@ -1,13 +1,11 @@
 """Connects to the cluster and resolves the options of `scan` and `watch` to a `ScanScope`."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 from attrs import frozen
@@ -17,15 +15,13 @@ from informer._cli.errors import CommandError, explain, one_line
 from informer._cli.field_types import with_field_types
 from informer._cli.resource_names import resolve
 from informer._client.connection import open_sender
+from informer._client.connection.sender import Sender
 from informer._client.discovery import document
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError, is_gone
 from informer._core.resource import Resource, require_namespace
 from informer.checks._crd_schema import SchemaCheck
 from informer.checks._field_checks import Check
-
-if TYPE_CHECKING:
-    from informer._client.connection.sender import Sender
 
 
 @frozen

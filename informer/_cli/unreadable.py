@@ -8,8 +8,6 @@ Every LIST has a limit and no selector, because only such a request bypasses the
 same object prevents from initializing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

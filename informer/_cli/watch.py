@@ -1,7 +1,5 @@
 """The `watch` command, which prints one line for each change of a resource."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import errno

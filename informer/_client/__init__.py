@@ -1,3 +1,1 @@
 """Connects to an API server, and turns its list and watch responses into objects with a key and a version."""
-
-from __future__ import annotations

@@ -4,8 +4,6 @@ A `Manager` skips a write if a cache shows it to be a no-op. It must not do so w
 which the skipped one may be meant to undo.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

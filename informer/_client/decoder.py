@@ -1,7 +1,5 @@
 """Turns the raw JSON of one object into an `Item`, or quarantines it as a `Withheld` if the JSON is malformed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime

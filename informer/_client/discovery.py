@@ -1,20 +1,18 @@
 """Reads the API server's discovery documents to find out which resources it serves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from attrs import define, field, frozen
 
-from informer._client.http.api_errors import status_error
 from informer._client.http.single_request import request
 from informer._client.http.transport import Transport
 from informer._codec import raw_json
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
 from informer._listerwatcher import timeouts
+lazy from informer._client.http.api_errors import status_error
 
 _AT_ONCE = 10
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"

@@ -1,7 +1,5 @@
 """`DiscoveryCache`: shares the discovery document of each API version between callers."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import math

@@ -5,8 +5,6 @@ for both. `NotServedHint` tells them apart from the server's discovery documents
 back on what is known without a request. A healthy informer never gets here, so hints cost it nothing.
 """
 
-from __future__ import annotations
-
 __lazy_modules__ = ["difflib"]  # only a mistake needs it
 
 import asyncio
@@ -22,6 +20,7 @@ from informer._client.http.transport import Transport
 from informer._core.errors import ApiError
 from informer._core.problems import excerpt
 from informer._core.resource import Resource
+lazy from informer import resources
 
 _DISCOVERY_SECONDS = 5.0
 """How long discovery may delay the report of the 404."""
@@ -147,8 +146,6 @@ def _from_built_in_kinds(resource: Resource) -> _Hint | None:
     If it equals a constant, the hint blames the cluster. If its plural only matches a constant's plural or kind, the
     hint suggests that constant.
     """
-    from informer import resources  # noqa: PLC0415 - `import informer` does not load the constants
-
     constants: dict[str, Resource] = {name: getattr(resources, name) for name in resources.__all__}
     if _may_be_custom(resource) and all(resource.group != constant.group for constant in constants.values()):
         return None  # A CRD may reuse a built-in plural, such as `services`, in its own group.

@@ -9,8 +9,6 @@ objects without the label, the selector is treated as a query. This only applies
 API group with a dot in its name. Other groups are built in, and their selectors are enforced from the start.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping

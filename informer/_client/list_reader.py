@@ -10,20 +10,18 @@ else. So the reader guesses instead:
 5. `read` parses what surrounds the array, to get the resource version and the continue token.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Awaitable, Callable
 
 from informer._client.decoder import ItemDecoder, call_aside
-from informer._client.http import api_errors
 from informer._client.http.body import item_too_large
 from informer._codec import brackets, raw_json
 from informer._core._aio import TimeSlice
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._listerwatcher.protocol import Item, OnItem, Page, Withheld
+lazy from informer._client.http import api_errors
 
 _log = logging.getLogger("informer.api")
 

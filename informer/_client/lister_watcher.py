@@ -5,8 +5,6 @@ returns the raw response. The clients' own `watch` helpers do not check the stat
 and deserialize every object.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """The source behind `optional=True`, which treats a resource that is not installed as empty."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import logging

@@ -5,8 +5,6 @@ An object is only dropped if it certainly does not match. Field selectors on any
 namespace are left to the server, because their meaning depends on the resource.
 """
 
-from __future__ import annotations
-
 import enum
 import logging
 import re

@@ -1,7 +1,5 @@
 """Finds out why the API server responds with 404 for a whole resource. A failed request never counts as proof."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns the lines of a watch response into events."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -10,7 +8,6 @@ from typing import Any
 
 from informer._client import decoder
 from informer._client.decoder import ItemDecoder, has_usable_key
-from informer._client.http import api_errors
 from informer._client.http.batching import Batching
 from informer._client.http.body import Lines
 from informer._client.selection import UNDECIDED, KindFilter, Selection
@@ -19,6 +16,7 @@ from informer._core._aio import TimeSlice
 from informer._core.errors import ApiError, StreamBrokenError
 from informer._core.objects import KubeObject, make_key
 from informer._listerwatcher.protocol import Bookmark, Deleted, Event, Item, Withheld
+lazy from informer._client.http import api_errors
 
 _log = logging.getLogger("informer.api")
 

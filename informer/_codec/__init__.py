@@ -1,3 +1,1 @@
 """Splits JSON and reads single fields from it without decoding whole objects. Also handles YAML and JSON Patch."""
-
-from __future__ import annotations

@@ -4,8 +4,6 @@ A single item that contains `NaN` or a lone surrogate makes a parser reject the 
 brackets outside strings still finds where each item begins and ends, so the other items remain usable.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

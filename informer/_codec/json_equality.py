@@ -5,8 +5,6 @@ write may omit a value, and in case of doubt the value has to be sent. `json_equ
 imitates the API server, and RFC 6902 compares numbers by value.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -12,8 +12,6 @@ We do not follow the server in one respect. Its `test` compares the JSON text of
 value fails if the client has escaped a character differently. Here, `test` compares values.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -9,8 +9,6 @@ Like kubectl, the module has two readers. `load` and `load_all` read a file such
 the input of `kubectl apply -f`, which kubectl first splits into JSON and YAML documents.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math
@@ -22,6 +20,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from attrs import Factory, define
+lazy import yaml
 
 from informer._codec.text import encoding_of
 
@@ -94,7 +93,6 @@ def _documents(data: bytes | str, text_keys: Container[str]) -> Iterator[Any]:
         with suppress(ValueError, RecursionError):  # A YAML flow mapping also starts with a brace.
             yield from list(_json_documents(text))  # Yield nothing unless the whole text is JSON.
             return
-    import yaml  # noqa: PLC0415
 
     events = _naming_odd_spaces(yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)), text)
     try:
@@ -156,7 +154,6 @@ def load_stream(data: bytes | str) -> Iterator[Document]:
 
 def dump(*documents: Any) -> str:
     """Return JSON values as YAML that means the same to kubectl and to PyYAML."""
-    import yaml  # noqa: PLC0415
 
     class Dumper(yaml.SafeDumper):
         def represent_text(self, text: str) -> yaml.Node:
@@ -188,8 +185,6 @@ def _json_documents(text: str) -> Iterator[Any]:
 
 def _events(text: str) -> Iterator[Any]:
     """Yield the parser's events. Raise a `ValueError` that has a position, and no reference to the text."""
-    import yaml  # noqa: PLC0415
-
     # PyYAML makes the same check, but its error has no line number.
     if yaml.reader.Reader.NON_PRINTABLE.search(text):
         raise _control_character(text)
@@ -222,8 +217,6 @@ def _naming_odd_spaces(events: Iterator[Any], text: str) -> Iterator[Any]:
     Text from a web page or a chat is often indented with no-break spaces. To YAML they are letters, so it either reads
     them as the start of a key at another level, or fails with an error that does not mention them.
     """
-    import yaml  # noqa: PLC0415
-
     if not _ODD_SPACE.search(text):
         yield from events
         return
@@ -270,8 +263,6 @@ def _odd_space_behind(problem: Any, text: str, parsed: int) -> re.Match[str] | N
 
 def _control_character(text: str) -> ValueError:
     """Return the error for the first character that YAML does not allow."""
-    import yaml  # noqa: PLC0415
-
     found = yaml.reader.Reader.NON_PRINTABLE.search(text)
     hint = "; if the file is UTF-16, save it as UTF-8" if found and found[0] == "\0" else ""
     return _error(_mark(text, found.start() if found else 0), f"control characters are not allowed in YAML{hint}")
@@ -279,8 +270,6 @@ def _control_character(text: str) -> ValueError:
 
 def _mark(text: str, index: int) -> Any:
     """Return the position of a character, in the form that the parser reports."""
-    import yaml  # noqa: PLC0415
-
     return yaml.Mark("", index, text.count("\n", 0, index), index - text.rfind("\n", 0, index) - 1, None, 0)
 
 

@@ -5,8 +5,6 @@
 3. `_objects` replaces a list with its items, and checks that each object names its type.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Reads an object's metadata from its JSON, with a fast path for valid input and a fallback for malformed input."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Self

@@ -1,7 +1,5 @@
 """Helpers for asyncio: time slices that keep long loops from blocking the event loop, and background tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """The exceptions that `quarantined.py` needs. They live here to avoid an import cycle; import them from `errors.py`."""
 
-from __future__ import annotations
-
 import copyreg
 from typing import Any
 

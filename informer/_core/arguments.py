@@ -3,8 +3,6 @@
 An error never shows an object, because it may be a Secret that was passed by mistake.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from numbers import Real
 

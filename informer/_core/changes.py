@@ -5,8 +5,6 @@ time of a frozen attrs class, and the cyclic garbage collector does not track it
 values, such as a `KubeObject`.
 """
 
-from __future__ import annotations
-
 from typing import Generic, TypeVar
 
 from msgspec import Struct

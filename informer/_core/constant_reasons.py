@@ -4,8 +4,6 @@ Any other reason may quote the object. A reason is recognized by its text, so it
 through a user's check or a class library's exception.
 """
 
-from __future__ import annotations
-
 from typing import LiteralString
 
 _MAX_OF_PROGRAM = 10_000  # a program that formats its texts by mistake must not fill the memory

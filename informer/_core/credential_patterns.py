@@ -4,8 +4,6 @@ A validator can build a connection string, or read a password from outside the o
 in the object, so these patterns are a safety net.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

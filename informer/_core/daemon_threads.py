@@ -5,8 +5,6 @@ requires. `ThreadPerJob` runs them concurrently, so that one hanging DNS lookup 
 other jobs.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

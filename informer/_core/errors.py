@@ -1,7 +1,5 @@
 """The public exceptions, the rule for interpreting a 404, and the logging of exceptions from the caller's functions."""
 
-from __future__ import annotations
-
 import logging
 import re
 import sys
@@ -9,16 +7,14 @@ import traceback
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import unquote
 
 from attrs import define, field
 
 from informer._core._base_errors import ContentNotKeptError as ContentNotKeptError  # noqa: PLC0414 - exported
 from informer._core._base_errors import InformerError as InformerError  # noqa: PLC0414 - exported
-
-if TYPE_CHECKING:
-    from informer._core.quarantined import QuarantinedObject
+from informer._core.quarantined import QuarantinedObject
 
 # Credentials that a proxy's response or an exception may echo, either in a URL or as the value of an Authorization
 # header.

@@ -13,8 +13,6 @@ command has a shell variable in its place, and does not run until the user sets 
 shown: a patch without a pipeline where that is safe, and otherwise `kubectl edit`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

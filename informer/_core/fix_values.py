@@ -10,8 +10,6 @@ A value that is not a string always needs the pipeline. Unchecked, `1,"other":2`
 parses a JSON patch as YAML, in which `010` is octal and `1,000` would store `1`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

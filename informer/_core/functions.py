@@ -1,7 +1,5 @@
 """Validates a user's callbacks when they are registered, so that a mistake does not wait for the first call."""
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Callable

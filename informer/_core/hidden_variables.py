@@ -1,7 +1,5 @@
 """Removes the local variables from tracebacks, because error trackers record them and they may hold a Secret's values."""
 
-from __future__ import annotations
-
 import sys
 import traceback
 from types import FrameType, FunctionType, TracebackType

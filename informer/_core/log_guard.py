@@ -10,8 +10,6 @@
 A line that cannot be delivered is written to stderr, together with the exception.
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 import sys

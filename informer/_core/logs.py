@@ -9,8 +9,6 @@ breaks and terminal escape sequences. Escaping the finished record covers every 
 `_drop_duplicates` keeps hundreds of short-lived informers, one for each wait, from all reporting the same outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

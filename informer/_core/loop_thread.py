@@ -9,8 +9,6 @@ The calling side takes no lock, because a signal handler may call `close` betwee
 `SimpleQueue.put` and `call_soon_threadsafe` are both reentrant.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import math

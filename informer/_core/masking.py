@@ -9,8 +9,6 @@ descriptions in an object, and those must stay. `HiddenStrings.mask` therefore l
 Every reason has passed through `excerpt`, so it is short, and consists of printable ASCII.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -4,8 +4,6 @@ If every object of a large list were decoded into dicts, Python's cyclic garbage
 the total time. The collector does not track bytes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import TYPE_CHECKING, Any, Self

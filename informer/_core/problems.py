@@ -1,7 +1,5 @@
 """`Problem`, which describes one invalid field of an object, and helpers that make untrusted strings safe to log."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Generator, Iterable

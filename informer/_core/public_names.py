@@ -1,7 +1,5 @@
 """Makes tracebacks name an exception by the package from which users import it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import LazyImportType
 from typing import Any

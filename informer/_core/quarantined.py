@@ -1,7 +1,5 @@
 """`QuarantinedObject`: the identity and the problems of an object that failed validation."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from datetime import datetime

@@ -8,8 +8,6 @@ chosen (`may_be_password`), so it is hidden too if it is the invalid value of a 
 `masking` applies the rule to the reasons of problems, and `_client/http/server_messages` to the API server's errors.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`Resource`, which identifies a kind of object by API group, version and plural, and builds its URL paths."""
 
-from __future__ import annotations
-
 import re
 from typing import Self
 from urllib.parse import quote

@@ -4,8 +4,6 @@ The budget counts work and not time, so the same input always has the same resul
 suffice is hidden as a whole.
 """
 
-from __future__ import annotations
-
 NOT_SEARCHED = "(not shown: there is too much to search for the secrets that it may quote)"
 
 MAX_STEPS = 400_000

@@ -1,7 +1,5 @@
 """Remove the values of an object's secret fields from its problems. A model or a schema says which fields those are."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache

@@ -4,8 +4,6 @@ The grammar is that of apimachinery's `labels.Parse` and `fields.ParseSelector`,
 cache, the fake API server and a real API server.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`Schema`, the form of OpenAPI in which a CRD describes its objects, and the keywords that decide which fields exist."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

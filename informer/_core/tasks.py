@@ -6,8 +6,6 @@ reconcile function could then run before the library has stored the task or fini
 A task factory also sees every exception that leaves a task. `QuietTask` keeps it from seeing those that have a recipient.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial

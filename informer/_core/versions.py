@@ -1,7 +1,5 @@
 """Compares `resourceVersion` strings."""
 
-from __future__ import annotations
-
 
 def is_older(one: str, other: str) -> bool:
     """Return whether both resource versions are decimal numbers and `one` is lower than `other`."""

@@ -1,7 +1,5 @@
 """Quarantines invalid objects, logs them with a fix command, and admits them to the cache once they are fixed."""
 
-from __future__ import annotations
-
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine
 from informer._degraded.scan import ScanReport, scan

@@ -4,8 +4,6 @@ A function that saves memory often keeps only the name of an object. Without the
 erase all others, and without the UID or the deletionTimestamp, the object would be stuck in Terminating.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from informer._codec.json_equality import canonical_json

@@ -1,7 +1,5 @@
 """`KeptBytes`: enforces a quarantine's `max_bytes`."""
 
-from __future__ import annotations
-
 import weakref
 from collections import OrderedDict, deque
 

@@ -1,7 +1,5 @@
 """`Ledger`: records, updates and clears the entries of a `Quarantine`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -14,8 +14,6 @@ that, half of the lines go to the objects that have waited longest. Only objects
 whole first interval can have waited longer than this one.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from heapq import nsmallest

@@ -9,8 +9,6 @@ Judging every string of an object would cost many times as much as the rest of a
 Steps 2 and 3 spend from one `Budget`. If that runs out, each text that may quote the object is hidden as a whole.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

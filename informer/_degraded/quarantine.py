@@ -1,7 +1,5 @@
 """`Quarantine`: the invalid objects of one source and their problems, kept until each object is fixed or deleted."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import AbstractContextManager

@@ -5,8 +5,6 @@ An object is logged when it is quarantined, when it starts terminating, and then
 reports its recovery or deletion. Each record is a single printable line of less than 4 KiB.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Any

@@ -2,8 +2,6 @@
 preflight or a CI job.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from typing import Any, cast

@@ -5,8 +5,6 @@ one too, and would write for ever. So a *trial* changes the string, and validate
 the same, they do not quote the string.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The notifications that the subscribers of a `Quarantine` receive."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from attrs import frozen

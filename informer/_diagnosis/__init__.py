@@ -10,5 +10,3 @@
 The *trail* of an error is the field path as the decoder printed it, which is often incomplete. Its *fault* is the
 kind of `--check` that the value fails.
 """
-
-from __future__ import annotations

@@ -1,7 +1,5 @@
 """`Clues`: what a decoding error reveals about the object that caused it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

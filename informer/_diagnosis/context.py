@@ -5,8 +5,6 @@ The text may therefore include an unrelated line that names another kind. In joi
 words or quotes between it and the error show that they belong together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

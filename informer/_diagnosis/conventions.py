@@ -3,8 +3,6 @@
 The argument `fault` is the type that the decoder expected, named like a kind of `--check`, such as `duration`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Log text is only matched against patterns and never becomes part of one. Every r
 even a malicious line takes linear time.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -12,8 +12,6 @@ invalid only if strong evidence answers both of these questions with yes:
 Each field is judged independently. If fields were ranked, the runner-up would be blamed once the real one is fixed.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Sequence

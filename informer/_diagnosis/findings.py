@@ -1,7 +1,5 @@
 """The verdict on a suspect field, and its conversion to a `Problem` for each object."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from attrs import evolve, frozen

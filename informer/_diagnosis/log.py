@@ -1,7 +1,5 @@
 """Finds the distinct decoding errors in a log of any size, in bounded memory."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterable, Iterator, Sequence

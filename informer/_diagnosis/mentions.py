@@ -4,8 +4,6 @@ The log is read before the cluster is contacted, so this takes two steps. `candi
 that have the form of such a name. `resolve` later keeps those that the cluster's discovery knows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import islice

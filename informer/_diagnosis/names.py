@@ -1,7 +1,5 @@
 """Parses the field paths in decoding errors, and maps their Go, Java and Rust type names to kinds of check."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

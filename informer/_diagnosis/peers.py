@@ -1,7 +1,5 @@
 """Compares a suspect value with the values that other objects of the resource have in the same field."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

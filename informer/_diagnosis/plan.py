@@ -1,7 +1,5 @@
 """Chooses the resources in which to look for each error."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from attrs import Factory, define

@@ -6,8 +6,6 @@
    objects are invalid than were collected, it lists the resource again instead.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager

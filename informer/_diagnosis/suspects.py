@@ -1,7 +1,5 @@
 """Finds the values in an object that match an error's clues, and rates each against the error's path and the schema."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence, Set

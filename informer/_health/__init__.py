@@ -1,3 +1,1 @@
 """Reports an informer's health as a snapshot, as probe responses and as Prometheus metrics."""
-
-from __future__ import annotations

@@ -3,21 +3,19 @@
 Labels identify an informer, never an object. prometheus-client is imported only if there is a registry.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import weakref
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from attrs import define, field
+lazy import prometheus_client
+lazy from prometheus_client import CollectorRegistry
+lazy from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
-if TYPE_CHECKING:
-    from prometheus_client import CollectorRegistry
-
-    from informer._health.status import Health
+from informer._health.status import Health
 
 _log = logging.getLogger("informer.metrics")
 
@@ -149,8 +147,6 @@ class _Collector:
 
     def describe(self) -> list[Any]:
         """Return the metric families without samples. The registry calls this to learn the metric names."""
-        from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily  # noqa: PLC0415 - see the module's docstring
-
         own = ("resource", "informer")
         gauges = [GaugeMetricFamily(name, text, labels=own) for name, (text, _) in _GAUGES.items()]
         return gauges + [
@@ -207,9 +203,8 @@ def _warn_if_not_exported(registry: CollectorRegistry) -> None:
     """
     if not os.environ.get("PROMETHEUS_MULTIPROC_DIR"):
         return
-    from prometheus_client import REGISTRY  # noqa: PLC0415 - see the module's docstring
 
-    if registry is REGISTRY and registry not in served_registries:
+    if registry is prometheus_client.REGISTRY and registry not in served_registries:
         _log.warning(
             "PROMETHEUS_MULTIPROC_DIR is set, but multiprocess mode does not export the metrics of informers or the"
             " gauges of controllers, so their alerts cannot fire. Serve a separate registry from each process;"

@@ -1,7 +1,5 @@
 """Turns the health of informers into an HTTP status and body for the kubelet's probes, for use with any HTTP server."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

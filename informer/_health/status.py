@@ -1,7 +1,5 @@
 """`Health`, an immutable snapshot of an informer's health, and the connection record that it is computed from."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Literal

@@ -1,3 +1,1 @@
 """Combines a source, its checks and a cache into an informer, and shares informers through a factory."""
-
-from __future__ import annotations

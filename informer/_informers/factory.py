@@ -1,7 +1,5 @@
 """`InformerFactory`: informers that share a client, options and a lifetime."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from datetime import timedelta
 from functools import partial

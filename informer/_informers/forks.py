@@ -1,7 +1,5 @@
 """Detects that an informer was copied into a forked child process, where its cache no longer updates."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from weakref import WeakSet

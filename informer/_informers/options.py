@@ -1,12 +1,11 @@
 """`InformerOptions`: the settings of an informer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from attrs import field, frozen
 from attrs.converters import optional
+lazy from prometheus_client import CollectorRegistry
 
 from informer._cache.backoff import MAX_BACKOFF_SECONDS
 from informer._core.arguments import (
@@ -18,9 +17,6 @@ from informer._core.functions import require_takes
 from informer._core.seconds import as_seconds, total_seconds
 from informer._health.status import Health
 from informer._listerwatcher import timeouts
-
-if TYPE_CHECKING:
-    from prometheus_client import CollectorRegistry
 
 
 @frozen(kw_only=True)
@@ -80,7 +76,7 @@ class InformerOptions:
     consistent_first_list: bool = True
     resync_period: float | None = field(default=None, converter=optional(total_seconds))
     max_backlog: int = 10_000
-    registry: CollectorRegistry | None = None
+    registry: "CollectorRegistry | None" = None  # noqa: UP037 - without the quotes, attrs would import it at once
     relist_period: float | None = field(default=None, converter=optional(total_seconds))
     request_timeout: float = field(default=timeouts.REQUEST, converter=total_seconds)
     watch_timeout: float = field(default=timeouts.WATCH, converter=total_seconds)

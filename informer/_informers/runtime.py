@@ -1,14 +1,12 @@
 """`InformerRuntime`: the scopes, handlers and tasks behind a `SharedInformer`, and their lifetime."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import evolve
 
@@ -31,13 +29,11 @@ from informer._core._aio import BackgroundTasks, TimeSlice
 from informer._core.changes import Change
 from informer._core.errors import ErrorLog, InformerError, NotFollowedError
 from informer._core.resource import Resource
+from informer._degraded.quarantine import Quarantine
 from informer._informers.options import InformerOptions
 from informer._informers.scope import PerNamespace, Scope, display_name
 from informer._listerwatcher.protocol import ListerWatcher
-
-if TYPE_CHECKING:
-    from informer._degraded.quarantine import Quarantine
-    from informer._models.reader import Reader
+from informer._models.reader import Reader
 
 _log = logging.getLogger("informer.handlers")
 

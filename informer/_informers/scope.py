@@ -1,7 +1,5 @@
 """`Scope`: one reflector and its cache. An informer has a single scope, or one scope for each of its namespaces."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 

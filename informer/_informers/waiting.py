@@ -5,8 +5,6 @@
 
 # ruff: noqa: ASYNC109 - a timeout is part of the error's text
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,5 +1,3 @@
 """The `ListerWatcher` protocol between a source of objects and a cache, the rules that all sources share, and
 `ListWatch`.
 """
-
-from __future__ import annotations

@@ -4,8 +4,6 @@ The listener travels in a context variable instead of in the options or pages. U
 client and the reflector, and they may copy, rebuild or serialize options and pages, which would lose the listener.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar

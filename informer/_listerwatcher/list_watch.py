@@ -1,7 +1,5 @@
 """`ListWatch`: a source that is made from a list function and a watch function."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """Reads a paginated list from any source, and passes its items to a callback one at a time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import cast
 

@@ -8,8 +8,6 @@
 - Any other dict becomes an `Item` that holds a `KubeObject`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, TypeGuard

@@ -1,7 +1,5 @@
 """Divides objects among replicas by a hash of their UID, computed as the API server does (KEP-5866)."""
 
-from __future__ import annotations
-
 import re
 import socket
 from functools import lru_cache

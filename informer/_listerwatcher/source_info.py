@@ -3,8 +3,6 @@
 `SourceInfo.of` looks for a source's optional attributes, so that the code behind it does not probe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Protocol
 

@@ -4,8 +4,6 @@ One such object fails every list that includes it, and every watch of its resour
 their message, because the server sets the reason `StorageReadError` only if a feature gate is enabled.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import TypeGuard

@@ -10,8 +10,6 @@
 Evictions take their timeout as an argument, and Lease requests derive theirs from the renew deadline.
 """
 
-from __future__ import annotations
-
 CONNECT = 10.0
 """The total time for getting a connection from the client's pool and for the TCP and TLS handshakes."""
 REQUEST = 120.0

@@ -26,5 +26,3 @@ For each write that contains an instance:
 `decode_errors` serves informers that use `decode=` instead of a model: it finds the field that an exception is about.
 `status` serves waits: it reads the conditions and counters of a `KubeObject`, a dict or a client's class.
 """
-
-from __future__ import annotations

@@ -7,8 +7,6 @@
    declared limit that its value violates (`_violated_limit`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partial
 from typing import Any

@@ -4,8 +4,6 @@
 generated for the Kubernetes clients, such as `V1Pod`. To support another kind, add it to `is_class` and `describe`.
 """
 
-from __future__ import annotations
-
 import annotationlib
 import builtins
 import dataclasses

@@ -10,8 +10,6 @@ attribute's type, but `converter=datetime.fromisoformat` wants the JSON string. 
 The constructor runs the converter again on the chosen input, so the results of these trials are discarded.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress

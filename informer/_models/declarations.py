@@ -5,8 +5,6 @@ means nothing to pydantic. A model with such a declaration would serve the value
 is refused when the informer is created.
 """
 
-from __future__ import annotations
-
 import typing
 from collections import abc
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ A path is used only if it exists in the object. The function may have decoded on
 command for the wrong field would do harm. Any other exception becomes one problem without a path.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """`Duration`: a `timedelta` that is parsed and formatted like Go's `time.Duration`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self, overload

@@ -1,7 +1,5 @@
 """`EncodedInstance`: a model instance converted to JSON, with the facts about its keys that a write needs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

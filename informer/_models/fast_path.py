@@ -28,8 +28,6 @@ about 50 % longer. The source contains only numbers and the `repr` of the class'
 of an object is ever part of it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Optional

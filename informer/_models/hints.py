@@ -10,8 +10,6 @@
 Classes and aliases may contain themselves, so each is registered before its contents are visited.
 """
 
-from __future__ import annotations
-
 import collections.abc
 import sys
 import typing

@@ -15,8 +15,6 @@ a key that the class names is never ignored, because it can make an object inval
 What has been learned affects only speed and hints. The instance that an object becomes never depends on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 

@@ -4,8 +4,6 @@ A selector is valid or invalid as a whole, by the rules of apimachinery's `Valid
 it rejects unknown fields, because ignoring one would select more objects than its author meant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from typing import Any, Self

@@ -9,8 +9,6 @@ A leaf type is declared once, with the `leaf_type` decorator. Every path that re
 - The encoder of writes asks `is_leaf`, and sends `str(value)`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -9,8 +9,6 @@ JSON has no identity for list items, and the schema's merge keys are not availab
 An item that is left without a partner counts as new.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

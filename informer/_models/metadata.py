@@ -1,7 +1,5 @@
 """`Metadata`: a ready-made class for the `metadata` attribute of a model."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Self
 
 import msgspec

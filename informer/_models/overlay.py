@@ -10,8 +10,6 @@ difference between the two is meant. The result is the whole object.
 4. An object without a stored counterpart is written in full (`_new_object`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any

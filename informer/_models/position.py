@@ -1,7 +1,5 @@
 """`Position`: one path of an object as it is written, read and stored. `write_back` explains the three values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

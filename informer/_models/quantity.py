@@ -1,7 +1,5 @@
 """`Quantity`: Kubernetes' `resource.Quantity` as an exact decimal number."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, ROUND_UP, Context, Decimal

@@ -4,8 +4,6 @@ The clients declare a quantity as `str`, because the API server always returns a
 resource is stored as it was typed, so its pod template can have `cpu: 0.5`, which is just as valid.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

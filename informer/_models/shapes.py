@@ -10,8 +10,6 @@ A shape has two ways to read:
 This module has the base class, scalars and collections. Unions are in `unions`, and classes in `class_shape`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from functools import partial

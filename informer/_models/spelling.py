@@ -11,8 +11,6 @@ A model may declare only some fields, so an undeclared key is normally no mistak
   a looser test is enough to mention that key.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable

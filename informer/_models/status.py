@@ -1,7 +1,5 @@
 """`StatusView`: reads the conditions and counters of an object, whichever class represents that object."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping

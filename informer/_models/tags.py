@@ -10,8 +10,6 @@ And if an object contradicts a class's `engine: Literal["postgres"]`, or lacks i
 of that class, so the class's `tier: Literal["small", "large"]` claims nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache

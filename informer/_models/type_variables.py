@@ -1,7 +1,5 @@
 """Reduce a type hint to the type that it stands for, by substituting type variables and removing wrappers."""
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Mapping
 from typing import Any, TypeVar, Union, get_args, get_origin

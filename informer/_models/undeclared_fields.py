@@ -9,8 +9,6 @@ it would inherit an undeclared field that way, or may be a copy of an item whose
 write raises.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any

@@ -19,8 +19,6 @@ From that it follows:
 5. If an instance has another class of a union than `read`, the fields of the old class must go (`switched`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from enum import Enum, auto

@@ -10,8 +10,6 @@
 The informer is private to the wait. It has no metrics registry, and no factory or probe knows about it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

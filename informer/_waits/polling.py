@@ -5,8 +5,6 @@ retry with exponential backoff, so a wait would not notice that its Job has fini
 `metrics.k8s.io`, have no `resourceVersion` that a watch could start from.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -1,7 +1,5 @@
 """Describes what an object is waiting for. Conditions can therefore return a plain bool, and still explain a timeout."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from informer._core.objects import KubeObject

@@ -2,8 +2,6 @@
 
 # ruff: noqa: ASYNC109 - a timeout is part of the error's text
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import AsyncIterator, Callable, Iterator

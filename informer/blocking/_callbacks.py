@@ -1,7 +1,5 @@
 """Checks the callbacks of blocking callers, and adapts those that run in one of the library's threads."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Turns a blocking caller's `Client` into an asyncio client on a private event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

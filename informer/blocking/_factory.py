@@ -1,7 +1,5 @@
 """The blocking `InformerFactory`, which forwards to its asyncio twin."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from datetime import timedelta

@@ -10,8 +10,6 @@ Every step is idempotent, has a time limit and takes no lock, because a signal h
 second stop at any point of the first.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import sys

@@ -5,8 +5,6 @@ is never true, so that it ends only with an error, such as its timeout. Meanwhil
 predicate, one at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

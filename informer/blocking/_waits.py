@@ -1,7 +1,5 @@
 """The blocking forms of `wait_for` and `wait_for_deletion`. They run the asyncio functions on a private event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial

@@ -4,8 +4,6 @@ To add a check for a new format, put its rule in `_formats.py` and its public fu
 its name to `KINDS` in `_by_name.py` for the `--check` flag, and to `_cli/cel.py` for the `rules` command.
 """
 
-from __future__ import annotations
-
 from informer.checks._crd_schema import SchemaCheck
 from informer.checks._field_checks import (
     Check,

@@ -1,7 +1,5 @@
 """Maps the names in `--check TYPE:FIELD` to checks. `scan --error` uses the same names to propose a check."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import get_args

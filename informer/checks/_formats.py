@@ -4,8 +4,6 @@ Each `*_problem` function takes a string and returns why Go would reject it, or 
 same for the JSON of a field, and also checks its JSON type.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import date
 

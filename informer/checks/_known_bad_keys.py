@@ -1,7 +1,5 @@
 """The check that quarantines objects by key, whatever their content is."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Sequence
 from itertools import islice

@@ -6,8 +6,6 @@ is literal text, and flags may change in the middle. See https://pkg.go.dev/rege
 The tree only describes which strings match, so it has no capturing groups and no lazy repetitions.
 """
 
-from __future__ import annotations
-
 import re
 import string
 from functools import cache

@@ -12,8 +12,6 @@ or for a free-threaded Python. This module therefore uses Thompson's constructio
 A pattern such as `a.{100}b` has too many such sets for any cache, so `is_in` also counts its work against a limit.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from itertools import chain
 from typing import Literal, assert_never

@@ -4,8 +4,6 @@
 prune for the fake API server.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from functools import cached_property
@@ -37,7 +35,7 @@ class Layout:
     prunes: bool = True
 
     @cached_property
-    def members(self) -> Mapping[str, Layout]:
+    def members(self) -> "Mapping[str, Layout]":  # noqa: UP037 - attrs evaluates it before the class exists
         """The layouts of the declared fields of a map."""
         if not self._describes_a_map():
             return {}
@@ -48,7 +46,7 @@ class Layout:
         return members
 
     @cached_property
-    def others(self) -> Layout | None:
+    def others(self) -> "Layout | None":  # noqa: UP037 - attrs evaluates it before the class exists
         """The layout of the other fields of a map, or None if they are pruned."""
         if not self._describes_a_map():
             return _UNTOUCHED  # Validation reports the wrong type.
@@ -57,7 +55,7 @@ class Layout:
         return None if self.prunes and not self.schema.get(PRESERVE) else _UNTOUCHED
 
     @cached_property
-    def items(self) -> Layout:
+    def items(self) -> "Layout":  # noqa: UP037 - attrs evaluates it before the class exists
         """The layout of the items of a list."""
         if not self.schema:
             return self  # An empty schema declares no field at any depth.

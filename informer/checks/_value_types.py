@@ -1,7 +1,5 @@
 """`checks.of_type`, which checks that a field has the JSON type that a typed decoder requires."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping

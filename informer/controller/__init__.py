@@ -3,8 +3,6 @@
 Start with `Manager`, which combines all of these. `WorkQueue` and `LeaderElector` can also be used on their own.
 """
 
-from __future__ import annotations
-
 from eviction import Requeue
 from informer._core.public_names import publish_exceptions as _publish_exceptions
 from informer.controller._context import Context

@@ -1,7 +1,5 @@
 """Describe where a suspended coroutine is waiting, without showing the value of any variable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from types import CoroutineType, FrameType, GeneratorType

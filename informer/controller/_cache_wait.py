@@ -1,7 +1,5 @@
 """Decides which of a reconcile's writes an informer will receive, and waits until its cache has them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

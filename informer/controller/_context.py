@@ -1,7 +1,5 @@
 """`Context`, the second argument of a reconcile function, through which it writes to the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Literal, cast, overload

@@ -1,16 +1,13 @@
 """The HTTP server of a manager: `/livez`, `/readyz` and `/metrics`."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
+
+lazy from aiohttp import web
+lazy from prometheus_client import CollectorRegistry, generate_latest
 
 from informer._health.metrics import served_registries
-
-if TYPE_CHECKING:
-    from prometheus_client import CollectorRegistry
 
 # The format that `generate_latest` writes. Since prometheus-client 0.23, `CONTENT_TYPE_LATEST` names version 1.0.0, which
 # not every scraper accepts. Do not negotiate the format, because a user's series `a.b`, now `a_b`, could change its name.
@@ -26,8 +23,6 @@ async def serving(
     Raises:
         OSError: The address or the port cannot be bound.
     """
-    from aiohttp import web  # noqa: PLC0415 - keeps `import informer.controller` fast
-    from prometheus_client import generate_latest  # noqa: PLC0415
 
     async def answer(request: web.Request) -> web.Response:
         if request.path == "/metrics":

@@ -1,7 +1,5 @@
 """Removes a controller's finalizer after a successful cleanup, even from an object that changes all the time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from informer._core.errors import ApiError, is_gone

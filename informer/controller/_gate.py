@@ -16,8 +16,6 @@ A newly elected leader lists every scope again. Until that list succeeds or is a
 missing, although it can be read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """`ReconcileFields`, which tells the log records of concurrent reconciles apart."""
 
-from __future__ import annotations
-
 import logging
 from contextvars import ContextVar
 

@@ -6,8 +6,6 @@
 4. On SIGTERM or `stop`, `_supervise` gives reconciles the grace period to finish, and `_cancel` cancels the rest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -21,6 +19,7 @@ from types import TracebackType
 from typing import Any, Self, cast
 
 from attrs import evolve
+lazy import prometheus_client
 
 from informer._client.announcements import listening
 from informer._client.connection import open_lazy_client
@@ -168,10 +167,9 @@ class Manager:
         self._bind_host = host
         self._port = port
         self._grace_period = as_seconds(grace_period, "grace_period")
-        from prometheus_client import REGISTRY  # noqa: PLC0415 - keeps `import informer.controller` fast
 
         options = options_or_default(options)
-        self._registry = REGISTRY if options.registry is None else options.registry
+        self._registry = prometheus_client.REGISTRY if options.registry is None else options.registry
         self._options = evolve(options, registry=self._registry)
         self._handle_signals = handle_signals
         self._on_fatal = on_fatal

@@ -1,19 +1,16 @@
 """The Prometheus metrics of controllers. No label contains an object's name, which keeps the cardinality bounded."""
 
-from __future__ import annotations
-
 import os
 import weakref
 from collections import Counter as Tally
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from attrs import define, field
-
-if TYPE_CHECKING:
-    from prometheus_client import CollectorRegistry
+lazy from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+lazy from prometheus_client.core import GaugeMetricFamily
 
 RESULTS = ("success", "requeue", "error", "timeout", "terminal")
 _BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0)
@@ -69,8 +66,6 @@ class _Families:
 
     def collect(self) -> Iterator[Any]:
         """Yield the gauges with the controllers' current state."""
-        from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - only with a registry
-
         # Controllers of different managers in one process may share a name. Their values are combined.
         named: dict[str, list[dict[str, float]]] = {}
         for name, read in [*self.controllers]:
@@ -175,8 +170,6 @@ def write_counter(registry: CollectorRegistry, name: str) -> Callable[[object, s
 
 def families_of(registry: CollectorRegistry) -> _Families:
     """Return a registry's controller metrics, and register them on first use."""
-    from prometheus_client import Counter, Gauge, Histogram  # noqa: PLC0415 - only with a registry
-
     families = _known.get(registry)
     if families is None:
         label = ["controller"]

@@ -1,7 +1,5 @@
 """Validates names that the caller supplies, so that a mistake fails at once and not in every later request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 

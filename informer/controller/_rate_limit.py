@@ -1,7 +1,5 @@
 """Limit how often one key is reconciled, so that a hot loop cannot flood the API server."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict

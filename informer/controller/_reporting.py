@@ -1,7 +1,5 @@
 """Reports the outcome of each reconcile in the log and in the metrics."""
 
-from __future__ import annotations
-
 import logging
 
 from attrs import frozen

@@ -1,7 +1,5 @@
 """`Run`: one reconcile of one key, from calling the reconcile function until the caches have seen its writes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Sequence

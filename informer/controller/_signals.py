@@ -1,7 +1,5 @@
 """Dispatches SIGTERM and SIGINT to any number of managers, because a process has only one handler for each signal."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal

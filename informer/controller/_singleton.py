@@ -1,7 +1,5 @@
 """The singleton: a controller with one key and no object, for work that concerns the whole cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Self

@@ -4,8 +4,6 @@ The gauges read these records at each scrape, possibly from another thread, so t
 with the number of healthy objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

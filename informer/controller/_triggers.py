@@ -1,7 +1,5 @@
 """Maps the changes that informers report to the keys that a controller must reconcile."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

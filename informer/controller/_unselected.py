@@ -4,8 +4,6 @@ The watch reports such an "unselected" object as deleted, although it still exis
 the controller does not notice, and the object is stuck in Terminating.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -6,8 +6,6 @@
 - A backoff also ends when the cache that has raised `IncompleteError` is complete (`retry_when`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`FakeCluster`: the object store behind `FakeApiServer` and `FakeListerWatcher`. It involves no HTTP."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,14 +1,10 @@
 """Makes a `FakeCluster` serve the resource that a stored CustomResourceDefinition (CRD) describes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from informer._core.resource import Resource
-
-if TYPE_CHECKING:
-    from informer.testing._cluster import FakeCluster
+from informer.testing._cluster import FakeCluster
 
 CRDS: Final = Resource("apiextensions.k8s.io", "v1", "customresourcedefinitions", namespaced=False)
 

@@ -1,7 +1,5 @@
 """`FakeDeployment`: runs several replicas of an operator, and restarts a replica that has lost leadership."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 

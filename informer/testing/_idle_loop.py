@@ -4,8 +4,6 @@ That happens if a plain `def` test uses the async fixture `fake_api_server`. The
 a test may rightly use only the server's direct methods. So a thread watches the listening socket instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

@@ -1,7 +1,5 @@
 """`FakeListerWatcher`: an in-memory `ListerWatcher` for unit tests that need no server and no sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 from collections import deque

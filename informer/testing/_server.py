@@ -1,14 +1,12 @@
 """`FakeApiServer`: an in-process Kubernetes API server that serves any resource over HTTP and can inject faults."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from attrs import frozen
 
@@ -29,9 +27,10 @@ from informer.testing._cluster import FakeCluster
 from informer.testing._threads import in_serving_thread, on_serving_loop
 from informer.testing._virtual import now as loop_now
 from informer.testing.faults import Faults
+lazy from informer._client import generated_package
 
-if TYPE_CHECKING:
-    from kubernetes_asyncio.client import ApiClient
+# Python evaluates an alias only on demand, so the pytest plugin can import this name without loading the client.
+type ApiClient = generated_package.client.ApiClient
 
 
 @frozen
@@ -235,8 +234,6 @@ class FakeApiServer(FakeCluster):
         Raises:
             RuntimeError: The server has no port yet because it has not been started.
         """
-        from informer._client import generated_package  # noqa: PLC0415 - imports aiohttp
-
         configuration = generated_package.client.Configuration(host=self.url)
         # By default, each new connection pool loads all system CA certificates, which blocks the loop for 30 ms. During
         # an outage, leader election creates a pool every two seconds. A single dummy CA avoids that cost.

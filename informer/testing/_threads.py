@@ -5,8 +5,6 @@ it. Inside `with FakeApiServer(...)`, that loop runs in a private thread, and a 
 thread. At all other times, the method is called directly.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import wraps

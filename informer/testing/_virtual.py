@@ -4,8 +4,6 @@ Ten minutes of backoff pass in milliseconds, and timers always fire in the same 
 its client can share the loop over a loopback connection, because the loop polls for I/O before each jump.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import math
@@ -14,15 +12,11 @@ import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from attrs import define, field, frozen
 
 from informer._core.timers import VirtualTime
-
-if TYPE_CHECKING:
-    from _typeshed import FileDescriptorLike
-
 
 START: Final = 1000.0
 """The initial `loop.time()` of a virtual loop. It is not zero, to expose code that mistakes 0.0 for "not set"."""
@@ -183,16 +177,16 @@ class _JumpingSelector(selectors.BaseSelector):
                 return events
         return []
 
-    def register(self, fileobj: FileDescriptorLike, events: int, data: Any = None) -> selectors.SelectorKey:
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
         return self.real.register(fileobj, events, data)
 
-    def unregister(self, fileobj: FileDescriptorLike) -> selectors.SelectorKey:
+    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
         return self.real.unregister(fileobj)
 
-    def modify(self, fileobj: FileDescriptorLike, events: int, data: Any = None) -> selectors.SelectorKey:
+    def modify(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
         return self.real.modify(fileobj, events, data)
 
-    def get_map(self) -> Mapping[FileDescriptorLike, selectors.SelectorKey]:
+    def get_map(self) -> Mapping[Any, selectors.SelectorKey]:
         return self.real.get_map()
 
     def close(self) -> None:

@@ -7,20 +7,16 @@
 There is no disruption controller, so the test has to write the status of each PDB.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from attrs import Factory, define, field
 
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector
 from informer.testing._apiserver.api_errors import StatusError, details, group_resource
+from informer.testing._server import FakeApiServer, SubresourceCall
 from informer.testing.faults import Answer, Rule, match
-
-if TYPE_CHECKING:
-    from informer.testing._server import FakeApiServer, SubresourceCall
 
 NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")

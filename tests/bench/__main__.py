@@ -1,7 +1,5 @@
 """`python -m tests.bench [--part PART ...] [--out DIRECTORY]`: measures, and writes a table and a JSON file with everything."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

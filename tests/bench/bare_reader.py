@@ -4,8 +4,6 @@ It decodes each pod's metadata and keeps its bytes. It has no handlers, validati
 opens its connections; the responses are read with aiohttp alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """The main figures as bars, in an SVG file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal
 from xml.sax.saxutils import escape

@@ -1,7 +1,5 @@
 """`python -m tests.bench.diagnosis`: `scan --error` beside a scan with one check, and what a large log costs."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -4,8 +4,6 @@ The drain runs against the simulated cluster, on the virtual clock and in this p
 descend from the drain's task are timed, which includes its informers and HTTP client and excludes the fake server.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextvars

@@ -1,7 +1,5 @@
 """What a Python process pays to receive the server's bytes over TLS and to keep them, each event as it comes, and nothing else."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from pathlib import Path

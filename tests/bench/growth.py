@@ -3,8 +3,6 @@
 A ratio of 10 is linear growth, and 100 is quadratic. A job that is stopped by a limit has a ratio near 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import logging

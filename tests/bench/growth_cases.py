@@ -3,8 +3,6 @@
 A job takes its size and a context manager. It prepares its input, and does the work to be measured inside the block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import zlib

@@ -1,7 +1,5 @@
 """What an informer of a factory keeps, measured without a network."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import tracemalloc

@@ -4,8 +4,6 @@ The program has an official client and caches all pods in a background thread, w
 It imports only what its way needs, so that the memory of the process can be compared.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -1,7 +1,5 @@
 """What a process has used: CPU seconds, instructions, resident bytes, and how long its event loop was held."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -1,7 +1,5 @@
 """What a model costs, compared with the way in which its own library reads the same bytes."""
 
-from __future__ import annotations
-
 import gc
 import json
 import tracemalloc

@@ -4,8 +4,6 @@
 digits like those of an old cluster. Its numbers of several nines are replaced by those of each object.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import random

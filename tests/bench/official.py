@@ -1,7 +1,5 @@
 """The informer of the official `kubernetes` package (37 and later), which lists and watches in a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

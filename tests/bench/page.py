@@ -1,7 +1,5 @@
 """`python -m tests.bench.page`: write the tables of docs/performance.md and its chart from the JSON files beside it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

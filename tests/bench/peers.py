@@ -3,8 +3,6 @@
 INFORMER_BENCH_PEERS names a directory with the program `peer`; INFORMER_TEST_SHARED one that has it under `peers/`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What every measured process needs. It imports neither asyncio nor the library, which would add to a peer's memory."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Sequence

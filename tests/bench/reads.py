@@ -1,7 +1,5 @@
 """Costs per call of what needs no server: reads, growth, and the parts of `eviction`. Seconds are those of this thread."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -6,8 +6,6 @@ The port that is printed answers `/go` and `/written` as that of `server.py` doe
 the API server has used since the latest `/go`, or null unless `tests.controlplane` has started that server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Formats the parts of `performance-results.json` as Markdown tables, for the terminal and for the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What is measured: the rows of the page, and the others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from attrs import field, frozen

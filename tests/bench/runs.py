@@ -1,7 +1,5 @@
 """Runs each measurement in a process of its own, row after row and round after round, and takes medians and ratios."""
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

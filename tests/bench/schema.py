@@ -1,7 +1,5 @@
 """`python -m tests.bench.schema`: the CPU time of `checks.schema` for a valid object, as a multiple of `json.loads`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -8,8 +8,6 @@ The kubeconfig is `DIRECTORY/kubeconfig`; its context `plain` does without TLS. 
 them, since each client is measured from its own list on.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -3,8 +3,6 @@
 The figures are counts and virtual seconds, so they are the same on every machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """One measurement in a fresh process: `python -m tests.bench.worker '{"row": "floor", "url": ..., "objects": 10000, ...}'`."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The blocking waits run the asyncio ones. These tests cover what the thread in between adds."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """A scripted source and a recording store, for the tests of the reflector."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager

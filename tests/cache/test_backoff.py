@@ -1,7 +1,5 @@
 """`informer.backoff`: how long to wait before the next request."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

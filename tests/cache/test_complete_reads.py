@@ -1,7 +1,5 @@
 """A read with `require_complete=True` raises whenever the cache may lack an object, and a plain read does not."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

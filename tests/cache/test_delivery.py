@@ -1,7 +1,5 @@
 """When delivery to handlers and iterators returns to the event loop, and which calls are logged."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """When a handler's queue merges its changes, and what a merge preserves."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import Bench, bad, good, obj

@@ -1,7 +1,5 @@
 """When a silent watch is given up, and when it is not."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

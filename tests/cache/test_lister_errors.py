@@ -1,7 +1,5 @@
 """When the lister raises, and what its errors say."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import IncompleteError, InformerError, NotFollowedError, NotSyncedError

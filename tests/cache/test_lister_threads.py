@@ -3,8 +3,6 @@
 Real threads rarely switch at the line that matters, so a trace function makes each write before each line in turn.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 from collections.abc import Callable, Iterable, Sequence

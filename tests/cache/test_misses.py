@@ -1,7 +1,5 @@
 """A read that finds nothing reports an object as absent only if the cache can tell that it does not exist."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

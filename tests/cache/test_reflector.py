@@ -1,7 +1,5 @@
 """`informer.reflector`: every row of the table of list, watch and relist, as requests in time and calls of a store."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import repeat
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """How long the reflector waits between requests: backoff, Retry-After and the limiter."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise, repeat
 

@@ -1,7 +1,5 @@
 """What the reflector accepts as a sign of a working watch, and when it reconnects or lists instead."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Properties of the backoff, the rate limiter and the relist timers together, on seeded histories of outages."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

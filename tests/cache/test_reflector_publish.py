@@ -1,7 +1,5 @@
 """What a complete list means for the store and for the informer's health."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer._cache.backoff import Limiter

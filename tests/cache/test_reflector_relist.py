@@ -1,7 +1,5 @@
 """What `relist()` and the periodic relist do in each state of the reflector."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """What the reflector reports in health, logs and metrics."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`informer._cache.reflector_state`: the table of list, watch and relist, row by row."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """When the renewal of silent watches is paused."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer._cache.reflector_state import ReflectorState

@@ -3,8 +3,6 @@
 INFORMER_STATEFUL_EXAMPLES sets how many histories are tried, INFORMER_STATEFUL_STEPS how long each may be.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

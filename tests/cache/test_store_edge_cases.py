@@ -1,7 +1,5 @@
 """Uncommon inputs to the store's comparisons, metrics, indexes and waits."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Random structural schemas, and values that nearly fit them."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Random regular expressions, for comparisons with Python's `re` and with the API server."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

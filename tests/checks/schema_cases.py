@@ -3,8 +3,6 @@
 The fields are those that the server names; the same table is put to the real server in `tests/real/test_schema_real.py`.
 """
 
-from __future__ import annotations
-
 import copy
 
 

@@ -1,7 +1,5 @@
 """`checks.schema` beside the jsonschema library, for the keywords that Kubernetes has taken over unchanged."""
 
-from __future__ import annotations
-
 from random import Random
 
 import jsonschema

@@ -1,7 +1,5 @@
 """`checks.schema`. `tests/real/test_schema_real.py` runs the same cases against a real API server."""
 
-from __future__ import annotations
-
 import copy
 import json
 

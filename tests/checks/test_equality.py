@@ -1,7 +1,5 @@
 """Built-in checks compare by value, so that callers who build the same check share an informer."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from informer import checks

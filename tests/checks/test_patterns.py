@@ -1,7 +1,5 @@
 """Matching regular expressions as Go does. tests/real compares Go's own syntax with the API server."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """`checks.of_type`, `allow=`, and paths that leave out a list."""
 
-from __future__ import annotations
-
 import json
 import pickle
 

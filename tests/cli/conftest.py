@@ -1,7 +1,5 @@
 """The command line in the test's own process and loop, on the fake API server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

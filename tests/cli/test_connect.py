@@ -1,7 +1,5 @@
 """The cluster, the user and the namespace of a command."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

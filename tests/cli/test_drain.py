@@ -1,7 +1,5 @@
 """`python -m informer drain`: kubectl's flags, what is printed, and the exit code."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

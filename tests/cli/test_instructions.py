@@ -1,7 +1,5 @@
 """The output tells the user what to do next."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer.testing import FakeApiServer

@@ -1,7 +1,5 @@
 """From a name to a resource, as kubectl does it."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import Resource

@@ -1,7 +1,5 @@
 """Translating checks to CEL rules. `tests/real/test_rules_real.py` tests the rules on a real server."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`python -m informer scan`: what is found, in which form, and the exit code."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

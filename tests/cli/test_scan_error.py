@@ -1,7 +1,5 @@
 """`scan --error`: finding the objects that caused a decode error, as confirmed or possible matches."""
 
-from __future__ import annotations
-
 import io
 import json
 import random

@@ -1,7 +1,5 @@
 """`scan --error`: the kind that a log record names outside the error, and errors about a missing field."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The checks that `scan --error` suggests if the error's path ends above the invalid field, and there is no schema."""
 
-from __future__ import annotations
-
 import shlex
 from functools import reduce
 

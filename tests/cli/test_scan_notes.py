@@ -1,7 +1,5 @@
 """The notes that `scan` prints to stderr when its output could mislead."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`scan` when the server itself cannot read some objects. tests/real has the server that this one imitates."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """`python -m informer watch`: what is printed while things happen."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import AsyncIterator

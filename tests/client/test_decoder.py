@@ -1,7 +1,5 @@
 """Splitting a list response into items, and decoding each item."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from collections.abc import Sequence

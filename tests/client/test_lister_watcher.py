@@ -1,7 +1,5 @@
 """`informer.api`: LIST and WATCH over a kubernetes-asyncio client, against a real HTTP server."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """Objects outside the requested namespace, selector or kind do not reach the cache, even if the server sends them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """`informer._codec.brackets`: finding where items begin and end by brackets alone."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from typing import Any

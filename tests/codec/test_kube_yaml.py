@@ -1,7 +1,5 @@
 """The YAML reader. tests/real/test_yaml_real.py puts the same cases to kubectl."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

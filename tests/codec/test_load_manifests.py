@@ -1,7 +1,5 @@
 """`load_manifests`. tests/real/test_load_manifests_real.py puts the same files to kubectl."""
 
-from __future__ import annotations
-
 import json
 import traceback
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a conformance test carries: the upstream test it answers for, and how we answer."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 

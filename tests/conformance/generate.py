@@ -3,8 +3,6 @@
 Without `--write` it only says whether the page is what it should be.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

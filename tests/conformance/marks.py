@@ -1,7 +1,5 @@
 """Which test answers for which upstream row: read from the source of the tests, so that it does not depend on what is run."""
 
-from __future__ import annotations
-
 import ast
 import tomllib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What all conformance tests share: pods, a source that plays a script, and handlers that write down what they are told."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

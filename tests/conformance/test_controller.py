@@ -1,7 +1,5 @@
 """controller_test.go, wait_test.go and controller-runtime: the whole way from a server to a handler, and waiting for it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """The matrix itself: every row is answered, every answer is for a row, and the page says so."""
 
-from __future__ import annotations
-
 import pytest
 
 from .generate import PAGE, page, problems

@@ -3,8 +3,6 @@
 There is no queue between reflector and store here: one task reads, changes the store, then tells the handlers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

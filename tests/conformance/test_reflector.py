@@ -1,7 +1,5 @@
 """reflector_test.go: which requests are sent, when, and what they do to the store."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import tracemalloc

@@ -1,7 +1,5 @@
 """shared_informer_test.go: handlers and indexes over the life of an informer."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -1,7 +1,5 @@
 """The tests of client-go's stores, listers and names: what a reader may ask, and what he gets."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import gc

@@ -1,7 +1,5 @@
 """tools/watch and the fake source: streams that go on, conditions that are waited for, and a fake that can be trusted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """reflector_watchlist_test.go and what belongs to it: streaming lists, and pages where there are none."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A running manager without informers or controllers, for tests that choose their own."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

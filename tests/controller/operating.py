@@ -1,7 +1,5 @@
 """A website operator on a fake server, for the tests of controllers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

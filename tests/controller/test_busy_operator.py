@@ -1,7 +1,5 @@
 """Operators with many objects that retry and requeue, so that the queue's timer is often about to fire."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

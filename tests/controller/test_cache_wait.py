@@ -1,7 +1,5 @@
 """Which writes the next reconcile waits for while a watch lags."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Writes through a `Context` skip no-ops, and spare recreated objects and the objects of other controllers."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """What triggers a reconcile, and what the controller does with its outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

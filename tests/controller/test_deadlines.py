@@ -1,7 +1,5 @@
 """`Backoff.initial` is the shortest requeue, but it must not postpone the first reconcile after a deadline."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Status patches under contention, and how failed reconciles are classified."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from unittest.mock import AsyncMock

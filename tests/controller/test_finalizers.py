@@ -1,7 +1,5 @@
 """A controller's finalizer on an object that other clients write too."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """A reconcile waits only for the caches that it may need."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

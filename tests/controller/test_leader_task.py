@@ -1,7 +1,5 @@
 """`manager.task`, `manager.api` and `manager.leads`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from importlib.metadata import version

@@ -1,7 +1,5 @@
 """Informers and controllers over a model."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import pickle

@@ -1,7 +1,5 @@
 """Validation of operator names. `tests/real/test_leaderelection_real.py` tries the same names on a real server."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer.controller import LeaderElector, Manager

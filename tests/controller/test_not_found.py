@@ -1,7 +1,5 @@
 """Which 404 responses mean that an object is gone."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 

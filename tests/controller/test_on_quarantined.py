@@ -1,7 +1,5 @@
 """`Controller.on_quarantined`: when the function is called, and what its writes cost."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """An operator with two replicas converges under random faults, and the replicas never work at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

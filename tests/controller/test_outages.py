@@ -1,7 +1,5 @@
 """After an outage, the elector is the first to know that the server is back, and the informers follow it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

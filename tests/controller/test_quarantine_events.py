@@ -1,7 +1,5 @@
 """The Events `Unreadable` and `Readable`, and the text that the first shares with `QuarantinedObject.safe_summary`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

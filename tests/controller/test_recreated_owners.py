@@ -3,8 +3,6 @@
 `tests/real/test_silent_losses_real.py` recreates an owner with kubectl, beside the real garbage collector.
 """
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """When a failed reconcile runs again, and what it inherits from earlier failures."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest.mock import AsyncMock

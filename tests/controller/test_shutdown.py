@@ -1,7 +1,5 @@
 """Stopping a manager while the API server is unreachable or the caches are behind, or after it was run again."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Managers whose event loop cannot handle signals."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from concurrent.futures import ThreadPoolExecutor

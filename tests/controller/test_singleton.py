@@ -1,7 +1,5 @@
 """`manager.singleton`: one key, no object."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

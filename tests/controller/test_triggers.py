@@ -1,7 +1,5 @@
 """Which keys a change to a related object enqueues."""
 
-from __future__ import annotations
-
 import asyncio
 
 from informer import checks

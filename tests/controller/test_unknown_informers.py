@@ -1,7 +1,5 @@
 """An informer that triggers a controller, but is not from the manager's factory."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Objects that leave a controller's selection with its finalizer on them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

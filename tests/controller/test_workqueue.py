@@ -1,7 +1,5 @@
 """The work queue's rules one by one; `test_workqueue_model.py` has them all at once, in any order."""
 
-from __future__ import annotations
-
 import asyncio
 import doctest
 import gc

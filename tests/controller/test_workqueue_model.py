@@ -1,7 +1,5 @@
 """The work queue against a plain model: any calls in any order, also while the loop is blocked."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """The work queue's one timer, on loops with exact timers and on loops that round them to milliseconds, as uvloop does."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

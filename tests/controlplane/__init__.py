@@ -4,8 +4,6 @@ All of its state is in one directory: `kubeconfig`, `bin/kubectl`, `pki/`, the d
 each process. Only the standard library is used, so that the noxfile can import this.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

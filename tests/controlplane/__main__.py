@@ -1,7 +1,5 @@
 """A Kubernetes control plane for the tests, on free ports of the loopback interface."""
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

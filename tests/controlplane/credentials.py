@@ -1,7 +1,5 @@
 """Certificates, tokens and the kubeconfig of the control plane."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Where the programs of the control plane come from: KUBERNETES_BIN or PATH, else conda-forge."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Starting and cleaning up the test control plane, with stubs in place of etcd and the API server."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

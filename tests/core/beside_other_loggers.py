@@ -3,8 +3,6 @@
 Never call Google's `setup_logging`, `get_default_handler` or `detect_resource` here: they contact a metadata server.
 """
 
-from __future__ import annotations
-
 import inspect
 import io
 import json

@@ -1,7 +1,5 @@
 """A program that makes the library log with its fields, and the logging setups to run it under."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`informer._core.errors`: how the API server's errors are classified."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import sys

@@ -1,7 +1,5 @@
 """The fix command that a person is shown, beside the one that a script gets."""
 
-from __future__ import annotations
-
 import json
 import random
 import shlex

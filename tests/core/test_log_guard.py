@@ -1,7 +1,5 @@
 """The program's logging setup cannot stop an informer, or lose its lines. See also beside_other_loggers.py."""
 
-from __future__ import annotations
-
 import ast
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Log records name their API server, and untrusted strings in them are escaped."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import logging

@@ -1,7 +1,5 @@
 """`informer._core.objects`: one object as immutable bytes."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import itertools

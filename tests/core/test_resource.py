@@ -1,7 +1,5 @@
 """`informer._core.resource`: names of resources and the paths that follow from them."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

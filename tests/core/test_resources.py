@@ -1,7 +1,5 @@
 """The constants of `informer.resources`. `tests/real/test_resources_real.py` compares them with a server's discovery."""
 
-from __future__ import annotations
-
 import importlib.util
 import re
 from pathlib import Path

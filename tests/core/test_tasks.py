@@ -1,7 +1,5 @@
 """`informer._core.tasks`: the library behaves the same under any task factory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """A scripted source and short ways to make objects."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

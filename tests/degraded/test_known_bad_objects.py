@@ -1,7 +1,5 @@
 """An object whose key is known-bad reaches no other check, and no decoder, index or reconcile function."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 

@@ -1,7 +1,5 @@
 """The end of a list that finds many objects invalid, or many invalid objects gone."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the log says about an invalid object while other invalid objects compete for its 100 lines in 300 seconds."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

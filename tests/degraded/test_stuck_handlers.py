@@ -1,7 +1,5 @@
 """`max_backlog` and `max_bytes` hold for invalid objects behind a handler that is stuck."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The warning about a check whose path lacks `spec.` or `status.`."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import DegradedListerWatcher, ListOptions, checks

@@ -1,7 +1,5 @@
 """Extracting clues (kind, field path and value) from logged decode errors of Go, Jackson and serde."""
 
-from __future__ import annotations
-
 import io
 import json
 import random

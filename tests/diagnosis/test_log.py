@@ -1,7 +1,5 @@
 """What a line means does not change with the tool that shows it, the width of the window, or the lines around it."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A decode error leads to the wrongly typed field of a realistic object, and never to a valid field."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

@@ -1,7 +1,5 @@
 """What `register` of docs/writes.md must bring about, on the fake server and on a real one."""
 
-from __future__ import annotations
-
 import uuid
 
 import yaml

@@ -1,7 +1,5 @@
 """What the tests of the pages share: the pages, their blocks of code and their tables."""
 
-from __future__ import annotations
-
 import re
 import sys
 from hashlib import sha256

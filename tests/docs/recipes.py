@@ -1,7 +1,5 @@
 """What each recipe of the manual must bring about. The same scenarios run on the fake server and on a real one."""
 
-from __future__ import annotations
-
 import base64
 import sqlite3
 from contextlib import closing

@@ -4,8 +4,6 @@
 use this sample. If INFORMER_TEST_SCENE is set, it selects the scenes instead, and an empty value selects them all.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import random

@@ -13,8 +13,6 @@ each scene on a new server:
 INFORMER_TEST_SCENE to a part of their title.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

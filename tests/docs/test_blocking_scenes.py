@@ -1,7 +1,5 @@
 """The programs of docs/scripts.md that write, in the shared scenes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

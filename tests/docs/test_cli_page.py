@@ -1,7 +1,5 @@
 """Runs the commands of docs/cli.md verbatim against an in-process API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

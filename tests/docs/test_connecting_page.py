@@ -1,7 +1,5 @@
 """The program of `connecting.md` that connects from a Secret."""
 
-from __future__ import annotations
-
 import base64
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The program of the page on creating objects does what the page says."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The programs of docs/custom-sources.md do what the page says."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Runs the documented `scan --error` commands verbatim."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

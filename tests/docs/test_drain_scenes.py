@@ -1,7 +1,5 @@
 """The manual's programs that evict pods or drain nodes, in the shared scenes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

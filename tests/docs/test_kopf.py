@@ -1,7 +1,5 @@
 """Running kopf beside an informer, and migrating an operator from kopf, as the manual describes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

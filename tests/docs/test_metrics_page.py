@@ -1,7 +1,5 @@
 """What docs/metrics.md says about prometheus-client's multiprocess mode."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The tests that the manual offers pass when a reader runs them with pytest. test_tutorial.py runs the tutorial's."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

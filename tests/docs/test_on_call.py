@@ -1,7 +1,5 @@
 """The runbook quotes real log messages, and covers every alert."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

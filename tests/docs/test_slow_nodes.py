@@ -1,7 +1,5 @@
 """The manual's passes over nodes, when a request hangs or an evicted pod keeps returning."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from functools import partial

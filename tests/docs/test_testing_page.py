@@ -1,7 +1,5 @@
 """The substitutes for a kubelet that docs/testing.md recommends, and its test of blocking code."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

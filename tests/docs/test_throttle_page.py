@@ -1,7 +1,5 @@
 """The programs of docs/throttle.md, and the README's throttle, do what the text says."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """The tutorial is true: its blocks are the program, the program does what the page says, and so do the commands."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """What the pages on typed objects say about shared instances, null and absent lists, and validators."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import attrs

@@ -1,7 +1,5 @@
 """The programs of the page on waiting do what the page says."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

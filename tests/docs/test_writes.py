@@ -1,7 +1,5 @@
 """Run the examples of writes.md, and check that they do what the page says."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """A throttle with a clock of its own, and a fake API server that serves pods and decides on their evictions by budgets."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

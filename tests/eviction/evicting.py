@@ -1,7 +1,5 @@
 """Shared test helpers: a manual clock, canned API server responses, and an in-memory client."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """`EvictionThrottle.attempt`: one call that takes the permit, runs the program's `evict`, and returns the requeue."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """BudgetIndex: which pods are tried although their PDB blocks, and what the index learns from the responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

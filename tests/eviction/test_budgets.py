@@ -1,7 +1,5 @@
 """BudgetIndex: predicting rejections, and waking nodes when a PDB allows a disruption."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """evict and evict_node through both clients a user may bring."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

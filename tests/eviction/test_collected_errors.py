@@ -1,7 +1,5 @@
 """`PassResults.collect` logs each exception that it catches."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

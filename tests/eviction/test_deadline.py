@@ -1,7 +1,5 @@
 """Deadline: clamp a wake-up to the drain's limit."""
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Any

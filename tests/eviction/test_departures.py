@@ -1,7 +1,5 @@
 """What `evict_node` does after an eviction: it waits for the pod, does not repeat itself, and knows a replacement."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from functools import partial

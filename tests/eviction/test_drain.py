@@ -1,7 +1,5 @@
 """Ten virtual minutes of whole drains: what the server sees, and who waits for whom."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """evict, evict_node and BudgetIndex against the fake API server, fed by a real informer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable
 

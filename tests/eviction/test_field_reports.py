@@ -1,7 +1,5 @@
 """Eviction failures reported for other operators, reproduced as whole passes over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

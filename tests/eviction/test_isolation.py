@@ -1,7 +1,5 @@
 """Blocked pods, slow responses and a busy API server do not keep `evict_node` from evicting the other pods."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

@@ -1,7 +1,5 @@
 """When `evict_node` looks up its leaving pods, when it is done before a deadline, and when it forces a pod."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -1,7 +1,5 @@
 """EvictionMetrics on a registry that is passed in."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """PodRef and pods_to_evict: which pods a drain takes, as `kubectl drain --ignore-daemonsets` decides."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Requeue and soonest: the earliest wake-up wins, whatever the order."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import subprocess

@@ -1,7 +1,5 @@
 """The delay after a 403, which an API server also sends after a restart, until it has loaded the RBAC rules."""
 
-from __future__ import annotations
-
 import pytest
 
 from eviction import EvictionThrottle, Refusal, RefusalKind, evict_node

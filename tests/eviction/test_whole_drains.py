@@ -3,8 +3,6 @@
 Nothing wakes the operator but what a pass returns and what the index calls: a wake-up that gets lost stays lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable
 from contextlib import suppress

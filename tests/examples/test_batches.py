@@ -1,7 +1,5 @@
 """maintenance.py cordons a whole batch of nodes before it evicts its pods."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

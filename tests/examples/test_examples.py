@@ -1,7 +1,5 @@
 """The example programs of the documentation, run against the embedded server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import importlib.util

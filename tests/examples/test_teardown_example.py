@@ -1,7 +1,5 @@
 """docs/examples/teardown.py uses the four main parts together, and is safe under ordinary faults."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import runpy

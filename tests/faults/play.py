@@ -3,8 +3,6 @@
 Steps take plain literals only, so that a schedule of them can be printed as a script and pasted into a test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

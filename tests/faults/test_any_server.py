@@ -4,8 +4,6 @@ Well-formed but wrong responses, such as a lost event, occur only with a `relist
 detect them. Set `INFORMER_FAULT_EXAMPLES` to run that many examples, with a new seed each time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

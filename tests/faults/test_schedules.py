@@ -4,8 +4,6 @@ A failing schedule is shrunk and printed as a function that replays it. Set `INF
 examples, with a new seed each time (`nox -s faults`).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Any, Literal

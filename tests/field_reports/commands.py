@@ -1,7 +1,5 @@
 """Fix commands as a shell and kubectl would read them."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

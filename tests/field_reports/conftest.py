@@ -1,7 +1,5 @@
 """A fake API server with a script for every field report."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

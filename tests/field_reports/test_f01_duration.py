@@ -1,7 +1,5 @@
 """F01: a drain timeout without a unit, and the values that the duration check accepts."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

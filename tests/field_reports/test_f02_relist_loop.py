@@ -1,7 +1,5 @@
 """F02: invalid objects and a watch that ends every 30 seconds must cause no relist loop and no memory growth."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import tracemalloc

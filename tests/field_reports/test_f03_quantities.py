@@ -1,7 +1,5 @@
 """F03: quantities that a CRD's pattern lets through and a typed client does not."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

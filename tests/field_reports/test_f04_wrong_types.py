@@ -1,7 +1,5 @@
 """F04: values stored before a schema change: numbers for strings, negatives, wrong containers, odd integers."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

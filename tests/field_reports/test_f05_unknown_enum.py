@@ -1,7 +1,5 @@
 """F05: an enum value newer than the client, edited again and again, and then deleted."""
 
-from __future__ import annotations
-
 import asyncio
 
 from informer.testing.faults import Wait

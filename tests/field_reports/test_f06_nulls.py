@@ -1,7 +1,5 @@
 """F06: null in place of a list, null inside a list, and items without a name."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """F07: an object becomes invalid and valid again, while resource versions gain a digit or are not numbers."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import QuarantinedError

@@ -1,7 +1,5 @@
 """F08: a broken conversion webhook makes LIST fail with 500, although no object is invalid."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,7 +1,5 @@
 """F09: multi-byte characters split across chunks, Unicode line separators, and invalid UTF-8."""
 
-from __future__ import annotations
-
 from informer.testing.faults import End, Wait
 
 from .world import SILENT, World, list_json, watch_line, widget_json

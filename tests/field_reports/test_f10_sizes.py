@@ -1,7 +1,5 @@
 """F10: lines longer than the HTTP library's default, and one that never ends."""
 
-from __future__ import annotations
-
 import inspect
 import tracemalloc
 

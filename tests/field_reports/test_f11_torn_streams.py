@@ -1,7 +1,5 @@
 """F11: a watch response that contains an error instead of events, or whose last line is truncated."""
 
-from __future__ import annotations
-
 import json
 import logging
 

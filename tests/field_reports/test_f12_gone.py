@@ -1,7 +1,5 @@
 """F12: 410 as an ERROR event inside a 200 response."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """F13: a continue token expires during a list, and the 410 response offers another token."""
 
-from __future__ import annotations
-
 from informer.testing import faults
 
 from .world import SILENT, World, list_json, status_json, watch_line, widget_json

@@ -1,7 +1,5 @@
 """F14: 200 with an empty body, at once, again and again."""
 
-from __future__ import annotations
-
 import itertools
 
 from informer.testing.faults import Wait

@@ -1,7 +1,5 @@
 """F15: the server is behind the client's version, and nothing of that kind changes for hours."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer.testing import faults, match

@@ -1,7 +1,5 @@
 """F16: deletions that no watch delivered, including those of quarantined objects."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

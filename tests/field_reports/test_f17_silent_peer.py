@@ -1,7 +1,5 @@
 """F17: the server goes silent without closing the connection, and the informer must notice."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """F18: the object in a bookmark is only a placeholder for a resourceVersion."""
 
-from __future__ import annotations
-
 import logging
 
 from informer.testing.faults import End, Wait

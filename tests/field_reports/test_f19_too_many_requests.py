@@ -1,7 +1,5 @@
 """F19: 429 on LIST and on WATCH."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 

@@ -1,7 +1,5 @@
 """F20: the token was rotated on disk."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

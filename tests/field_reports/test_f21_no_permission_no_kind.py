@@ -1,7 +1,5 @@
 """F21: permission withdrawn; a CRD deleted and created again."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """F22: a handler raises, or never returns."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

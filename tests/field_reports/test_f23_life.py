@@ -1,7 +1,5 @@
 """F23: an informer must never stop retrying, and must not start twice."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,16 +1,15 @@
 """What all field reports share: the Widget resource and its rules, the wire's shorthand, and an informer that is watched."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from attrs import Factory, define
+from kubernetes_asyncio.client import ApiClient
 
 from informer import (
     Added,
@@ -34,9 +33,6 @@ from informer.testing._virtual import START
 from informer.testing.faults import End, Fault, Script
 from tests.logs import Log
 from tests.support import WIDGETS
-
-if TYPE_CHECKING:
-    from kubernetes_asyncio.client import ApiClient
 
 GADGETS = Resource("example.test", "v1", "gadgets", kind="Gadget")
 TEAM = "team-a"

@@ -1,7 +1,5 @@
 """What a caller of `wait_for_sync` sees if the informer yields to the event loop at every opportunity."""
 
-from __future__ import annotations
-
 import pytest
 from prometheus_client import CollectorRegistry
 

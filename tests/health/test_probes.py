@@ -1,7 +1,5 @@
 """The status codes and bodies that `readiness` and `liveness` return for kubelet probes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

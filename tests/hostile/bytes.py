@@ -1,7 +1,5 @@
 """Hostile bytes as hypothesis strategies, and a client in memory that answers with them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 atheris is Google's libFuzzer for Python; it is a wheel for Linux and some Pythons only, hence a session of its own.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 

@@ -1,7 +1,5 @@
 """Log lines about hostile objects are single printable lines, and their fix commands are safe to paste in a shell."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Arbitrary bytes in lists, watches, error responses and headers raise documented errors and lose no valid object."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Errors for the tests of `SharedInformer`, and a way to make one of its tasks fail."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable

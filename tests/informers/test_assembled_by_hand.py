@@ -1,7 +1,5 @@
 """An informer that is assembled from its parts behaves like a factory's, or says how it differs."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """An informer reports `live` only if its cache is current, after the first list and whenever a relist is due."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Literal
 

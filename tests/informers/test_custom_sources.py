@@ -1,7 +1,5 @@
 """How errors in a custom ListerWatcher, check or index function are reported."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Half-open connections, and inconsistent API servers behind a load balancer."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

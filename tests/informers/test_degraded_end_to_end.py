@@ -1,7 +1,5 @@
 """The degraded mode end to end: from the API server through the quarantine and cache to the handlers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager

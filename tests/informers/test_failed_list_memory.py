@@ -1,7 +1,5 @@
 """The stored error of a failed list keeps neither that list's objects nor the cache's old content in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import traceback

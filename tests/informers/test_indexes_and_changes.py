@@ -1,7 +1,5 @@
 """The indexes of an informer, and its iterator of changes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """`Lister.last_valid` returns the previous state of a quarantined object, unless its key is known-bad."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

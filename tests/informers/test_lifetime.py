@@ -1,7 +1,5 @@
 """Running informers and factories with `start()` and `stop()` instead of `async with`."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

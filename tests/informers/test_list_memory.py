@@ -1,7 +1,5 @@
 """List responses are streamed to bound memory, while wrappers of `list()` still get whole pages."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

@@ -1,7 +1,5 @@
 """Common mistakes in calls are rejected at once, with a message that shows the fix."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

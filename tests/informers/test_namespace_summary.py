@@ -1,7 +1,5 @@
 """Indexes and health across a list of namespaces agree with the caches, whatever happens to those."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """One informer that watches several namespaces."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable

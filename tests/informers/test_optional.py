@@ -1,7 +1,5 @@
 """Informers of kinds that may not be installed."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

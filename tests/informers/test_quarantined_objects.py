@@ -1,7 +1,5 @@
 """The quarantine, the cache and their consumers agree on which invalid objects exist."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

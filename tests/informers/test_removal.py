@@ -1,7 +1,5 @@
 """Removing one informer from a running factory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """An informer never stalls silently when one of its internal tasks crashes or is cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,7 +1,5 @@
 """Waiting for an informer's sync, for a resource version, and for a state of one object."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """`ListWatch` under a real informer, over rows in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Replicas that share the work: each object belongs to one of them, whether the server selects or not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """An informer waits as long as docs/limits.md says, and does not give up a stream that is alive."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Watches of a `ListWatch` that are interrupted among changes that share a version."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Sources that wrap the client: a program's own, and that of an optional kind."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

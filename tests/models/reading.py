@@ -1,7 +1,5 @@
 """Reads one object into a model, and makes the same model in each library."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The boundaries of formatting and arithmetic of `Duration` and `Quantity`."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """The classes of the Kubernetes clients, on generated objects. Each client's own deserializer is the judge."""
 
-from __future__ import annotations
-
 import copy
 import importlib
 import inspect

@@ -1,7 +1,5 @@
 """What a problem says for the less common errors of a `decode=` function: its path, its types, and whether it is fixable."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """Ordinary objects stay on the fast paths, and what a reader remembers about keys is bounded."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A leaf type (a scalar with its own parser, such as `Duration`) works at every position and in every library."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """In a long list without identifying keys, undeclared fields stay with their item, or the write raises."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """What `Context.edit` stores after a function has changed an instance."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Annotated, Literal
 

@@ -3,8 +3,6 @@
 `INFORMER_FAULT_EXAMPLES` asks for more classes.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import json

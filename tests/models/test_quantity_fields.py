@@ -1,7 +1,5 @@
 """Quantities that a custom resource stores as numbers, in the classes of the Kubernetes clients."""
 
-from __future__ import annotations
-
 import copy
 import random
 from dataclasses import replace

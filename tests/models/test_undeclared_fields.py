@@ -1,7 +1,5 @@
 """No write passes an undeclared field from one list item to another by similarity or position."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Runs one reconcile with a model against the fake server, and returns what the server has afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -30,8 +30,6 @@ kind is an untested example:
     export INFORMER_TEST_NODES_IN_MANIFESTS='docker exec -i -w /etc/kubernetes/manifests {node}'
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path

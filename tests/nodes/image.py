@@ -4,8 +4,6 @@ The context is the one that docs/deploy.md describes: that page's Dockerfile, th
 docs/controller.md as `main.py`, and the files of this checkout.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The namespace and the two nodes of one test, and the operations that need real machines."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

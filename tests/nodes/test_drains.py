@@ -1,7 +1,5 @@
 """Drains of nodes whose pods run real processes. `kubectl drain` is the reference wherever both should behave alike."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """The operator of docs/controller.md, deployed as docs/deploy.md describes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from functools import partial

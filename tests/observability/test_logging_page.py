@@ -1,7 +1,5 @@
 """The section about logging in metrics.md is true: it has every logger of the code, and every field that a record is given."""
 
-from __future__ import annotations
-
 import ast
 import logging
 import re

@@ -1,7 +1,5 @@
 """Metrics page, alerts and dashboard are true: every metric and label in them exists, and every metric is described."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

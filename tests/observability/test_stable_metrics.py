@@ -1,7 +1,5 @@
 """The series that users' dashboards and alerts query. Renaming one, or changing its type or labels, breaks them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from prometheus_client import CollectorRegistry

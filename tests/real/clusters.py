@@ -1,7 +1,5 @@
 """One real API server as the tests in this directory use it: plain requests, throw-away resources and kubectl."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

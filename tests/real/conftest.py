@@ -8,8 +8,6 @@ Every test runs once with each client that a user may bring, unless it is marked
 Tests share these servers and run in parallel. To kill or compact a server, or to give it flags, use `servers.own_server`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -1,7 +1,5 @@
 """Scenes for a drain: what they are, how a seed makes one, and how one is set on a real control plane."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Nodes and workloads to drain on a real control plane. A taint keeps other pods off the nodes, a selector keeps these on them."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import ssl

@@ -1,7 +1,5 @@
 """The package as a user installs it, outside the checkout. It needs a package index, so only `nox -s package` collects this file."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import subprocess

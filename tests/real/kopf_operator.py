@@ -1,7 +1,5 @@
 """An operator as one writes it with kopf: a Deployment and a Service for each Widget of the API group WIDGETS_GROUP."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

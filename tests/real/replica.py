@@ -3,8 +3,6 @@
 `python -m tests.real.replica KUBECONFIG GROUP INDEX TOTAL INITIAL_LIST`
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Real API servers that belong to the tests alone, which may therefore kill them, set back their etcd and change their flags."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """The objects that an operator makes for a shop, before and after it moves here."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

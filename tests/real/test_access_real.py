@@ -1,7 +1,5 @@
 """Informers under revoked RBAC permissions, rotated credentials and an overloaded API server."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A borrowed client beside the official client itself. The API server says who each of them is."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 

@@ -1,7 +1,5 @@
 """Client certificates that expire, come from an unknown CA, or are renewed as the manual describes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Deletions among the claims that the real StatefulSet controller creates, and beside a user's real writes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

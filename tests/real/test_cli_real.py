@@ -1,7 +1,5 @@
 """The command line against real servers: discovery, credentials, a scan and a watch."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

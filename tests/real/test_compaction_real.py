@@ -1,7 +1,5 @@
 """Lists and watches on a server whose etcd forgets old versions."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """On a real API server, a write does not undo another client's change."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """`informer.connect` on real API servers, which report the authenticated user, compared with kubectl."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

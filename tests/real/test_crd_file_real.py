@@ -1,7 +1,5 @@
 """A CRD file that kubectl applies, scanned, and the printed commands run through kubectl."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

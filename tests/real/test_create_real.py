@@ -1,7 +1,5 @@
 """Creating objects, conditions on other objects, defaulted fields and untracked objects, on a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """A finalizer has created an object whose kind a real API server then stops serving."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What an error shows of a real admission policy's denial of a Secret."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import ApiError, Resource

@@ -1,7 +1,5 @@
 """A real API server accepts the manifest of docs/deploy.md, whose RBAC permissions are sufficient."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`scan --error` on the real server: public reports with their projects' own CRDs, and a line that client-go has just written."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

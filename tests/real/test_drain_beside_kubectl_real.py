@@ -4,8 +4,6 @@ INFORMER_FAULT_EXAMPLES sets the number of generated scenarios (12), and INFORME
 failing scenario is printed as Python: reduce it, and add it to `KNOWN`. docs/limits.md lists the intended differences.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

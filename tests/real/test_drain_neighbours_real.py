@@ -1,7 +1,5 @@
 """Drains beside real admission webhooks and the real attach controller."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """When critical pods are evicted, given the PDB statuses that the real disruption controller reports."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Drains on a whole control plane: scheduler, ReplicaSets and the disruption controller are the real ones."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

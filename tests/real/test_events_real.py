@@ -1,7 +1,5 @@
 """Events about invalid objects on a real API server, and how `kubectl describe` shows them."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import AsyncIterator

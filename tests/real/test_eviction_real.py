@@ -1,7 +1,5 @@
 """Evictions under real PDBs: policy/v1 with its controller, and v1beta1 on 1.20, where tests write the status."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Hashable, Mapping
 from pathlib import Path

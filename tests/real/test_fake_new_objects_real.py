@@ -1,7 +1,5 @@
 """What the fake server adds to new objects, compared with a real server: status, defaults and the resource of a CRD."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """The fake API server rejects what a real server rejects, with the same code, reason and fields in the causes."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

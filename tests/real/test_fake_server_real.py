@@ -4,8 +4,6 @@ Any difference is a bug in the fake. Only UIDs, timestamps and resourceVersions 
 writers, so the resourceVersion of a list or a bookmark can be newer than that of every object.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

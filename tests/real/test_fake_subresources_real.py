@@ -1,7 +1,5 @@
 """The `scale` and `log` subresources of the fake API server, compared with a real server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

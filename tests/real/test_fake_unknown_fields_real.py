@@ -1,7 +1,5 @@
 """The fake API server rejects, prunes and warns about the same unknown fields as a real server."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

@@ -1,7 +1,5 @@
 """What writes.md says about field ownership, on a real API server."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 

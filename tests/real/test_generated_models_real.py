@@ -1,7 +1,5 @@
 """Classes that datamodel-code-generator makes of other projects' CRDs, and objects that the server has accepted for those."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import gzip

@@ -5,8 +5,6 @@ values that another program would reject. The errors come from public bug report
 would have logged for an invalid object that has since been deleted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

@@ -1,7 +1,5 @@
 """An operator's whole lifecycle on each supported event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

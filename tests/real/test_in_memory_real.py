@@ -1,7 +1,5 @@
 """`connect_from_data` with a kubeconfig that is read from a Secret, against a real API server."""
 
-from __future__ import annotations
-
 import base64
 import json
 import tempfile

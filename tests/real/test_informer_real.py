@@ -1,7 +1,5 @@
 """The informer on real API servers: invalid NodePools, their fix commands, and RBAC permissions."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`LabelSelector` beside an API server, which validates the selector of a PDB and lists objects by it."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Strict validation may reject only a key that the library has guessed. The fake server runs the same checks."""
 
-from __future__ import annotations
-
 import uuid
 
 import pytest

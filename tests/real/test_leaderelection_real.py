@@ -1,7 +1,5 @@
 """Leader election between processes on a real server, with a leader that is killed, paused or disconnected."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import signal

@@ -1,7 +1,5 @@
 """kubectl judges `load_manifests`. With `--local`, it reads a file as `kubectl apply` does, and prints the objects."""
 
-from __future__ import annotations
-
 import gzip
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The example that looks at the whole cluster in one pass, on a whole control plane."""
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import itertools

@@ -1,7 +1,5 @@
 """Models on a real cluster: the clients' classes, quantities, fix commands, and what a typed operator writes."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

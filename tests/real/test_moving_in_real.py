@@ -1,7 +1,5 @@
 """An operator takes over objects that an earlier one, a person or a restore has left, among real controllers and webhooks."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

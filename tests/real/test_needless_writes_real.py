@@ -1,7 +1,5 @@
 """No-op write detection and rewritten `managedFields`, verified on a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import json

@@ -1,7 +1,5 @@
 """What the 404 responses of real API servers mean, and the hints that explain them."""
 
-from __future__ import annotations
-
 import pytest
 from attrs import evolve
 

@@ -1,7 +1,5 @@
 """An OIDC `auth-provider`, compared with kubectl on the same kubeconfig and an identically configured provider."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """What the owner of an invalid object sees with kubectl, if the operator is the one in docs/degraded-mode.md."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 They have only the RBAC permissions of the role that the fake server generates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import signal

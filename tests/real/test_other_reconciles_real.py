@@ -1,7 +1,5 @@
 """On a real API server, an apply keeps what other reconciles of the operator have written, and stops no pod."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pytest runs them here with the `scene` below

@@ -1,7 +1,5 @@
 """Models that declare a random subset of the fields of other projects' CRDs. They need the CRDs, but no API server."""
 
-from __future__ import annotations
-
 import json
 import logging
 import random

@@ -1,7 +1,5 @@
 """The patterns of `checks.schema`, compared with the API server on generated patterns and values."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The kubectl commands that the library prints change only what they should, whichever way the object was made."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

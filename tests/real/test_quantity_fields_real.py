@@ -1,7 +1,5 @@
 """Numeric quantities in the clients' classes, with the API server as the judge."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

@@ -1,7 +1,5 @@
 """The errors of real API servers show no secret, and the fix commands for hidden values work."""
 
-from __future__ import annotations
-
 import logging
 import random
 import string

@@ -1,7 +1,5 @@
 """On a real API server, no write loses what another client has stored at the worst moment."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.controller.writes.test_races import (  # noqa: F401 - pytest runs them here with the `scene` below

@@ -1,7 +1,5 @@
 """`Context.get` and `Context.resource_for` on a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import uuid

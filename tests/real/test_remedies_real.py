@@ -1,7 +1,5 @@
 """On a real API server, each remedy that a refused write names does what the error says."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.controller.writes.test_races import Scene

@@ -3,8 +3,6 @@
 The servers here belong to these tests alone. Recoveries take the real time of backoff and limiter.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The constants of `informer.resources`, compared with a real API server's discovery."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import resources

@@ -1,7 +1,5 @@
 """The recipes of writes.md leak nothing after a restore from a backup, which changes every UID."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """`FakeApiServer.role` on a real server: with that role alone, the program that the fake has seen does its work."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -7,8 +7,6 @@ INFORMER_ROLLOUT_HISTORIES says how many histories of each kind are generated (3
 seed on (0). The seed is part of each workload's name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

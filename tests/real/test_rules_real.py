@@ -1,7 +1,5 @@
 """Which writes a real API server rejects and accepts under the rules from `scan --print-rules`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The formats of `checks.schema`, compared with the API server on generated values."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

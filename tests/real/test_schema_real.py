@@ -1,7 +1,5 @@
 """`checks.schema` beside the real server: what the check finds in stored objects, and what the server says when it is asked."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import json

@@ -1,7 +1,5 @@
 """On a real API server, no write loses another client's data under default settings."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from contextlib import nullcontext

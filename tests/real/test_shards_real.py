@@ -1,7 +1,5 @@
 """Replicas that share the work, on servers that select shards themselves (KEP-5866) and on those that do not."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """On a real API server, no object or status is lost to a recreated owner, a pruner, a cleanup or a long message."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import nullcontext

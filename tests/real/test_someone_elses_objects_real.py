@@ -1,7 +1,5 @@
 """The real and the fake API server lead to the same verdicts about whose an object is."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """`ApiListerWatcher` against every real API server there is."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """The script that replaces the kubelets behaves as the real kubelets in tests/nodes do, where a drain can tell."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS

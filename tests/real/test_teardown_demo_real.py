@@ -1,7 +1,5 @@
 """The commands in the docstring of teardown.py. They create the NodePool CRD, so they need their own control plane."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

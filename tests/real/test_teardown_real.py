@@ -1,7 +1,5 @@
 """The example that uses the four main parts, with the published NodePool CRD on a whole control plane."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Kinds that are not installed, forbidden namespaces and lost labels, on a whole cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 

@@ -1,7 +1,5 @@
 """The tutorial on a real API server: with the page's CRD, its operator publishes a website and writes its status."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 from typing import Any

@@ -1,7 +1,5 @@
 """Two API servers share an etcd behind a load balancer, and the server that the operator uses fails."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Objects that a real server cannot convert or decrypt: the informer says so, and `scan` names them."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

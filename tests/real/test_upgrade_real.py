@@ -1,7 +1,5 @@
 """An operator that runs on an earlier release, which git supplies, is replaced by the same one on today's library."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

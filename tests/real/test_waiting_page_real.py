@@ -1,7 +1,5 @@
 """The programs of the page on waiting, on a real control plane."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -4,8 +4,6 @@ docs/scripts.md explains the differences. The scenarios mostly wait for controll
 them all concurrently, and each test reports one outcome.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from dataclasses import dataclass

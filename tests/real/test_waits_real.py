@@ -1,7 +1,5 @@
 """Waits on an API server of their own: through its failures, and two hundred at once with each kind of client."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator

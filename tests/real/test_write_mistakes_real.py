@@ -1,7 +1,5 @@
 """Writes that are outdated, rejected or ambiguous. Most also run on the fake server, here or in the quick tests."""
 
-from __future__ import annotations
-
 import uuid
 
 import pytest

@@ -1,7 +1,5 @@
 """An operator's writes among the real garbage collector, field management and admission."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """kubectl judges the YAML reader."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

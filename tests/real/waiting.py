@@ -1,7 +1,5 @@
 """What the tests of waits on a real control plane share: workloads on simulated nodes, and a kubectl that is waiting."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """An informer under observation: what it asks, what its health says, and whether its handlers know what the server has."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator

@@ -3,8 +3,6 @@
 `python -m tests.real.website_operator PACKAGE KUBECONFIG GROUP NAMESPACE NAME`
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """Messages with which the API servers of 1.20 and 1.34, and webhooks, reject a write that has a secret."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import NamedTuple

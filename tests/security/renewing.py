@@ -1,7 +1,5 @@
 """The page's program that gives a running client another certificate, for either client."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Planted secrets, and everything that an informer lets out, to look for them in it."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

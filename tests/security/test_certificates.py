@@ -1,7 +1,5 @@
 """Rejected client certificates, and the guide's program that renews the certificate of a running client."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

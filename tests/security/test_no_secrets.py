@@ -1,7 +1,5 @@
 """No log record, error or other output of an informer contains a token or the content of a Secret."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Redirects are not followed: the target receives no request, and its data never reaches the cache."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import tempfile

@@ -1,7 +1,5 @@
 """An endless response is cut off at a known size, whichever part of it is endless."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import gzip

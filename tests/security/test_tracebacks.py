@@ -1,7 +1,5 @@
 """An error tracker that records local variables gets no credentials, from any request and any way in which it fails."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import AsyncIterator, Callable

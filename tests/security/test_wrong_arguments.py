@@ -1,7 +1,5 @@
 """An error about a wrong argument does not quote an object's content."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import InformerFactory

@@ -1,7 +1,5 @@
 """Certificates of an authority of the tests' own, and TLS in front of a server that speaks plain HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import shlex

@@ -9,8 +9,6 @@ Run it with `nox -s soak -- edits`. The exit code is 1 if a write was lost, a ca
 tasks keep growing, or the writers never met.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -4,8 +4,6 @@
 which each trouble has come once, and the informer has exactly what the server has.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

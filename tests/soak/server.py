@@ -4,8 +4,6 @@
 trouble (or `hush`, `go on`); the answer is one line when it is over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

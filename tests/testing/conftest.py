@@ -1,7 +1,5 @@
 """Fixtures: a fake API server, a plain HTTP client for it, and the resources that it serves."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 

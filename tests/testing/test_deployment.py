@@ -1,7 +1,5 @@
 """`FakeDeployment` with operators that never run their `Manager`, and in tests that run inside a pod."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

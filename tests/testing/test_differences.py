@@ -1,7 +1,5 @@
 """The notes about writes that a real API server would handle differently."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

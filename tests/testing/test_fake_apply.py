@@ -1,7 +1,5 @@
 """Server-side apply and field ownership. tests/real compares the responses with those of a real server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The fake `pods/eviction` subresource makes the real handler's checks, in the same order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Leases, as a leader election needs them."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer._core.resource import Resource

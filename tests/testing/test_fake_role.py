@@ -1,7 +1,5 @@
 """The role that a program needs, from the requests it made."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

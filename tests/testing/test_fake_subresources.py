@@ -1,7 +1,5 @@
 """The `scale` and `log` subresources. tests/real compares the responses with those of a real server."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 from kubernetes_asyncio.client import ApiException, AppsV1Api, CoreV1Api

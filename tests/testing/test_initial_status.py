@@ -1,7 +1,5 @@
 """When the fake server gives a new object a status. tests/real/test_fake_new_objects_real.py checks the values."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer.resources import CONFIG_MAPS, JOBS, PODS

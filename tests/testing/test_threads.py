@@ -1,7 +1,5 @@
 """`with FakeApiServer(...)`: a server in a thread, as tests of blocking code use it."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

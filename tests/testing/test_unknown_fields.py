@@ -1,7 +1,5 @@
 """Fields that a kind does not declare. `tests/real/test_fake_unknown_fields_real.py` compares with a real server."""
 
-from __future__ import annotations
-
 import kubernetes_asyncio
 import pytest
 import yaml

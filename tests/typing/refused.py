@@ -3,8 +3,6 @@
 Nothing here is ever run.
 """
 
-from __future__ import annotations
-
 from attrs import frozen
 from kubernetes_asyncio.client import ApiClient
 

@@ -1,7 +1,5 @@
 """Objects in the states that the tests of waits need."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """A wait survives what an informer survives, and never concludes "not yet" from an outdated state."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """Waits under a Role without the verb `watch`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

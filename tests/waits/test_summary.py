@@ -1,7 +1,5 @@
 """The message of a timeout says what the object is waiting for."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

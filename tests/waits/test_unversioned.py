@@ -1,7 +1,5 @@
 """Waits on an API that has no resource versions, such as `metrics.k8s.io`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """How a wait ends: with the object, or with one of three failures."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from dataclasses import dataclass

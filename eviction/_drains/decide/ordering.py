@@ -7,8 +7,6 @@
   evicted.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Summarize the state of a node's pods as a `NodeProgress`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from typing import Final

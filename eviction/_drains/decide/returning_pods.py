@@ -12,8 +12,6 @@ tolerates the cordon is evicted, no matter when it arrived.
 Step 3 does not use creation timestamps, because they are rounded to seconds and come from the API server's clock.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

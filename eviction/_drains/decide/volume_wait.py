@@ -1,7 +1,5 @@
 """Decide how long a drain waits for the volumes of an empty node, and whether it may then leave them attached."""
 
-from __future__ import annotations
-
 import enum
 import math
 from datetime import timedelta

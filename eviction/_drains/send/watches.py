@@ -5,8 +5,6 @@ An informer that gets 403 Forbidden retries forever, which would keep a `Manager
 only if both succeed. Otherwise it logs what the permission would gain, and a later step tries again (`_on_failure`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -11,22 +11,18 @@
 `borrowed.py` replaces steps 1 to 3 with the settings of the official package's blocking client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from typing import TYPE_CHECKING
 
 from informer._client.connection.errors import ConfigError
 from informer._core.arguments import wrong_type
-
-if TYPE_CHECKING:
-    from informer._client.connection.client import ConnectedClient
-    from informer._client.connection.kubeconfig import KubeContext
-    from informer._client.connection.login import Login
-    from informer._client.connection.sender import Sender
+lazy from informer._client.connection.client import ConnectedClient
+lazy from informer._client.connection.in_memory import find_context_in
+lazy from informer._client.connection.kubeconfig import KubeContext, find_context
+lazy from informer._client.connection.login import Login
+lazy from informer._client.connection.sender import Sender, logged_in
 
 
 @asynccontextmanager
@@ -94,9 +90,6 @@ async def connect(
     Raises:
         ConfigError: No configuration was found, or it cannot be used.
     """
-    # These imports and those of the functions below load aiohttp, which `import informer` must not pay for.
-    from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415
-
     path = _path_of(kubeconfig)
     async with _open_client(lambda: find_context(path, context)) as api:
         yield api
@@ -147,7 +140,6 @@ def connect_from_data(
 
     # A closure keeps the content out of the local variables that error trackers record with a traceback.
     def find() -> KubeContext:
-        from informer._client.connection.in_memory import find_context_in  # noqa: PLC0415 - as in `connect`
 
         return find_context_in(
             kubeconfig, context, allow_exec=allow_exec, allow_auth_provider=allow_auth_provider, allow_files=allow_files
@@ -165,8 +157,6 @@ async def open_sender(
     Raises:
         ConfigError: No configuration was found, or it cannot be used.
     """
-    from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415 - as in `connect`
-
     path = _path_of(kubeconfig)
     async with _log_in(lambda: find_context(path, context)) as (_, sender):
         yield sender
@@ -175,8 +165,6 @@ async def open_sender(
 @asynccontextmanager
 async def open_lazy_client() -> AsyncIterator[tuple[Sender, Callable[[], ConnectedClient]]]:
     """Connect like `connect()`, but yield a `Sender`, and a function that creates the `ApiClient` on its session."""
-    from informer._client.connection.kubeconfig import find_context  # noqa: PLC0415 - as in `connect`
-
     loop = asyncio.get_running_loop()
     async with (
         _log_in(lambda: find_context(None, None)) as (login, sender),
@@ -203,9 +191,6 @@ async def _open_client(find_context: Callable[[], KubeContext]) -> AsyncIterator
 @asynccontextmanager
 async def _log_in(find_context: Callable[[], KubeContext]) -> AsyncIterator[tuple[Login, Sender]]:
     """Yield a started login and its sender."""
-    from informer._client.connection.login import Login  # noqa: PLC0415 - as in `connect`
-    from informer._client.connection.sender import logged_in  # noqa: PLC0415
-
     async with AsyncExitStack() as stack:
         try:
             login = Login(find_context())
@@ -222,8 +207,6 @@ async def _log_in(find_context: Callable[[], KubeContext]) -> AsyncIterator[tupl
 
 def _add_api_client(login: Login, sender: Sender, stack: AsyncExitStack) -> ConnectedClient:
     """Create an `ApiClient` that shares a sender's login and connections, and is closed with the stack."""
-    from informer._client.connection.client import ConnectedClient  # noqa: PLC0415 - imports kubernetes-asyncio
-
     api = ConnectedClient(login, sender.session)
     stack.push_async_callback(api.close)
     return api

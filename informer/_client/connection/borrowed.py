@@ -8,15 +8,13 @@ The client itself never sends them, because it would block the event loop. Inste
 4. A `Sender` sends the request.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from informer._client.connection.errors import ConfigError, config_error
-
-if TYPE_CHECKING:
-    from informer._client.connection.borrowed_route import BlockingClient
-    from informer._client.connection.sender import Sender
+lazy from informer._client.connection import borrowed_route
+lazy from informer._client.connection.borrowed_login import BorrowedLogin
+lazy from informer._client.connection.borrowed_route import BlockingClient
+lazy from informer._client.connection.sender import Sender
 
 _API_CLIENT = "kubernetes.client.api_client.ApiClient"
 _REST_CLIENT = "kubernetes.client.rest.RESTClientObject"
@@ -48,7 +46,6 @@ class Borrowed:
         self._client = _find_api_client(client)
         _require_unchanged(self._client, _API_CLIENT)
         _require_unchanged(self._client.rest_client, _REST_CLIENT)
-        from informer._client.connection import borrowed_route  # noqa: PLC0415 - keeps `import informer.blocking` fast
 
         try:
             self.server = borrowed_route.read_route(self._client).server
@@ -56,8 +53,6 @@ class Borrowed:
             raise error.with_traceback(None) from None  # Those frames hold the proxy's password.
 
     async def __aenter__(self) -> Sender:
-        from informer._client.connection.borrowed_login import BorrowedLogin  # noqa: PLC0415 - as above
-        from informer._client.connection.sender import Sender  # noqa: PLC0415
 
         try:
             self._login = BorrowedLogin(self._client, self.server)

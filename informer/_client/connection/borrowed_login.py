@@ -1,7 +1,5 @@
 """Follows the token, the headers and the certificates of the official package's blocking `ApiClient`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -5,8 +5,6 @@ manager is what the client really uses: it reflects `no_proxy`, each version's d
 the program, and it ignores changes that were made to the `Configuration` after the client was created.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Mapping

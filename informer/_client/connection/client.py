@@ -1,7 +1,5 @@
 """A kubernetes-asyncio `ApiClient` whose session adds the current credentials to each request."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from informer._client.connection.login import Login

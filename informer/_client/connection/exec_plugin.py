@@ -4,8 +4,6 @@ As with kubectl, the plugin inherits this process's stderr, where it may print a
 failure. Our errors never quote its stdout, which may contain credentials.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import codecs

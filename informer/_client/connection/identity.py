@@ -1,7 +1,5 @@
 """Derives the credentials and impersonation headers of a request from a kubeconfig's user."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Any
@@ -15,6 +13,7 @@ from informer._client.connection.kubeconfig import Cluster, User
 from informer._client.connection.route import find_server
 from informer._client.connection.tls import Pem, read_pem
 from informer._client.connection.tokens import basic, bearer
+lazy from informer._client.generated_package import client, config
 
 
 @frozen
@@ -114,8 +113,6 @@ async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
 
     The loader runs `cmd-path`, sends no request itself, and caches the token in `provider`.
     """
-    from informer._client.generated_package import client, config  # noqa: PLC0415 - slow, and often not needed
-
     settings = client.Configuration()
     content = {
         "clusters": [{"name": "-", "cluster": {"server": "unused"}}],

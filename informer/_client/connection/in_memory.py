@@ -5,8 +5,6 @@ the pod's own service account token. So the selected cluster and user may only c
 caller allows more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from informer._client.connection.kubeconfig import Entry, Kubeconfig, KubeContext

@@ -4,8 +4,6 @@ kubernetes-asyncio's implementation is not used, because it does not verify the 
 quote the issuer's response, which may echo a secret.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Mapping

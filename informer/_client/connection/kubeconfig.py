@@ -7,8 +7,6 @@ Only the entries that are used are validated, and an unambiguous value is accept
 type. Errors only quote names and paths, because any other value may be a secret.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Mapping, Sequence

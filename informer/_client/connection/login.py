@@ -1,7 +1,5 @@
 """Keeps the credentials and certificates of one context up to date, for all requests of a client."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import logging

@@ -6,8 +6,6 @@ because kubectl and the user's other programs share it. A renewal locks the file
 process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@ aiohttp's own proxy detection (`trust_env`) is not used. It also reads `~/.netrc
 bearer token, and it supports neither CIDR ranges nor ports in NO_PROXY.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

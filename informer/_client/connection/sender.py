@@ -3,8 +3,6 @@
 That import loads every generated API class and model. It takes about 40 MB, and the library uses none of them.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import AsyncIterator, Mapping

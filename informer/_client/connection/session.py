@@ -1,7 +1,5 @@
 """The aiohttp session that adds the current credentials, certificates and proxy to each request."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import sys

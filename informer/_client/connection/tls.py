@@ -1,7 +1,5 @@
 """Builds an SSL context from a kubeconfig's certificates that accepts the same servers as Go's TLS client."""
 
-from __future__ import annotations
-
 import base64
 import os
 import ssl

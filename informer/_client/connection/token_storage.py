@@ -1,7 +1,5 @@
 """Writes the renewed tokens of an `auth-provider` to its kubeconfig, and leaves the rest of the file unchanged."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json
@@ -14,6 +12,8 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
+
+lazy import yaml
 
 from informer._client.connection.kubeconfig import TEXT_KEYS, User
 from informer._codec import kube_yaml
@@ -134,8 +134,6 @@ def _replace(path: Path, content: bytes) -> None:
 
 def _with_tokens(content: bytes, user: str, tokens: Mapping[str, str], in_place_of: str | None) -> bytes | None:
     """Return the kubeconfig's content with the new tokens, or None if it no longer has the old refresh token."""
-    import yaml  # noqa: PLC0415 - a pod with a service account reads no YAML
-
     document = kube_yaml.load(content, TEXT_KEYS)
     try:
         position = next(n for n, one in enumerate(document["users"]) if isinstance(one, dict) and _is(one, user))
@@ -164,8 +162,6 @@ def _is(entry: Mapping[str, Any], name: str) -> bool:
 
 def _set(text: str, path: tuple[str | int, ...], name: str, token: str) -> str:
     """Set the field `name` of the mapping at `path` by editing YAML or JSON text in place."""
-    import yaml  # noqa: PLC0415 - as above
-
     if text.startswith("\ufeff"):  # Set the byte order mark aside, because parsers differ in whether offsets count it.
         return text[0] + _set(text[1:], path, name, token)
     node: Any = next(yaml.compose_all(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)))

@@ -1,7 +1,5 @@
 """Builds the values of the `Authorization` header, and reads the claims of a JWT."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -5,8 +5,6 @@ the response. The caller may also pass a wrapper that has nothing but `call_api`
 No other module looks into an asynchronous client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import inspect
@@ -14,18 +12,17 @@ import math
 import ssl
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import Any, Protocol, cast
 from weakref import WeakKeyDictionary
+
+lazy import aiohttp
 
 from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
 from informer._client.http.credentials import NoFreshTokenError, fresh_token
 from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
-from informer._client.http.tracebacks import without_credentials
 from informer._client.http.transport import SESSION_CLOSED, CallsApi, Request, Transport, without_user
-
-if TYPE_CHECKING:
-    import aiohttp
+lazy from informer._client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
 # The session settings that `_traits` compares. aiohttp exposes only the first publicly.

@@ -1,13 +1,12 @@
 """Turns the client's exceptions and the server's error responses into an ApiError."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from email.utils import parsedate_to_datetime
 
+import aiohttp
 from msgspec.structs import replace
 
 from informer._client.http import api_client
@@ -48,8 +47,6 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
 
     A timeout's message quotes `seconds`.
     """
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
-
     try:
         yield
     except aiohttp.ServerTimeoutError as error:

@@ -1,7 +1,5 @@
 """Reads a busy connection in batches, which saves CPU time at the cost of a few milliseconds of latency."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

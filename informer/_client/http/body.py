@@ -1,19 +1,17 @@
 """Reads a response body while it arrives: a list in chunks (`Body`), and a watch in lines of any length (`Lines`)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from informer._client.http import disconnects
-from informer._client.http.api_errors import ERROR_BYTES, errors_as_api_error
 from informer._client.http.batching import Batching
 from informer._client.http.limited import LimitedBody
 from informer._client.http.streaming import transport_of
 from informer._core.errors import ApiError, ItemTooLargeError
 from informer._listerwatcher import timeouts
+lazy from informer._client.http import disconnects
+lazy from informer._client.http.api_errors import ERROR_BYTES, errors_as_api_error
 
 PAGE_BYTES = 256 << 20
 """The maximum size of one list response, so that an endless response cannot exhaust memory."""

@@ -4,16 +4,12 @@ In a pod, both client packages reread the service account token themselves. With
 only once and never run the exec plugin (EKS, GKE, AKS) again, so every request fails after an hour or less.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from informer._client.connection.errors import ConfigError
-
-if TYPE_CHECKING:
-    from informer._client.connection.kubeconfig import KubeContext
+lazy from informer._client.connection import identity, kubeconfig, tokens
+lazy from informer._client.connection.kubeconfig import Kubeconfig, KubeContext, default_paths
 
 REFRESH_SECONDS = 60.0
 """The number of seconds that the caller's `on_unauthorized` function may take."""
@@ -38,8 +34,6 @@ async def fresh_token(server: str, refused: str) -> str:
         NoFreshTokenError: There is no such token.
         ConfigError: The kubeconfig or its plugin cannot be used.
     """
-    from informer._client.connection import identity, kubeconfig, tokens  # noqa: PLC0415 - `import informer` stays quick
-
     context = _find_context(server, refused)
     # If the user has several credentials, pick the one that the client's own loader uses. Its order differs from
     # kubectl's.
@@ -55,8 +49,6 @@ async def fresh_token(server: str, refused: str) -> str:
 
 def _find_context(server: str, refused: str) -> KubeContext:
     """Return the context of the only user of this server to whom the rejected token can belong."""
-    from informer._client.connection.kubeconfig import Kubeconfig, default_paths  # noqa: PLC0415 - as above
-
     # Skip pipes, because the client's loader has already consumed them.
     kubeconfig = Kubeconfig([path for path in default_paths() if Path(path).is_file()])
     by_user = {}

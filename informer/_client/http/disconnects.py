@@ -3,13 +3,13 @@
 aiohttp leaves the reader waiting forever if the session is closed, or if a chunk of the body is malformed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from typing import Any
+
+import aiohttp
 
 
 @contextmanager
@@ -55,8 +55,6 @@ async def read[T](reading: Awaitable[T]) -> T:
 @contextmanager
 def closed_as_broken() -> Iterator[None]:
     """Raise a `ClientPayloadError` that quotes nothing if a read meets a closed connection or an unparsable body."""
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
-
     try:
         yield
     except RuntimeError as error:  # The connection has just been closed.
@@ -70,7 +68,6 @@ def closed_as_broken() -> Iterator[None]:
 
 
 def _broken() -> Exception:
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
 
     return aiohttp.ClientPayloadError("the connection ended before the answer")
 

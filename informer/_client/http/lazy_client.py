@@ -1,15 +1,11 @@
 """The transport of a `Manager` without `api=`. It switches from a `Sender` to an `ApiClient` on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+
+lazy import aiohttp
 
 from informer._client.http.api_client import ApiClientTransport
 from informer._client.http.transport import CallsApi, Request, Transport
-
-if TYPE_CHECKING:
-    import aiohttp
 
 
 class LazyTransport(Transport):

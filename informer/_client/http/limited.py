@@ -1,11 +1,9 @@
 """Reads a response body up to a size limit, so that an endless response cannot exhaust memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
-from informer._client.http import disconnects
 from informer._core.errors import AnswerTooLargeError
+lazy from informer._client.http import disconnects
 
 
 class LimitedBody:

@@ -9,8 +9,6 @@ one. If that ever stops working, watches leave a tenth of the pool free, and any
 that says which limit to raise.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator, Iterator

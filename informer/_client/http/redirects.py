@@ -8,14 +8,14 @@ before following a redirect. The hook only raises for the library's own requests
 The session of `informer.connect` checks `is_ours` instead, because tracing adds about 40 calls to each request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
 from typing import Any
 from urllib.parse import urljoin, urlsplit
+
+lazy import aiohttp
 
 _ours: ContextVar[bool] = ContextVar("_ours", default=False)
 
@@ -86,7 +86,6 @@ def require_direct(response: Any) -> None:
 
 @cache
 def _trace() -> Any:
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
 
     trace = aiohttp.TraceConfig()
     trace.on_request_redirect.append(_refuse)

@@ -12,8 +12,6 @@ The explanation stays, with its allowed values, patterns and rules. `without_sen
 These steps know only the server's wording. `sent_strings.py` finds what a webhook or a rule repeats in its own words.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice

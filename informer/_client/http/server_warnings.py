@@ -1,7 +1,5 @@
 """Logs the `Warning` headers of the API server, such as those about an unknown field or a deprecated version."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Hashable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Sends a request whose response is read as a whole, as controllers, leader election and evictions do."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -10,11 +8,12 @@ from typing import Any
 
 from attrs import frozen
 
-from informer._client.http import api_errors, credentials, disconnects
+from informer._client.http import credentials
 from informer._client.http.limited import LimitedBody
 from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError
 from informer._listerwatcher import timeouts
+lazy from informer._client.http import api_errors, disconnects
 
 _log = logging.getLogger("informer.api")
 

@@ -1,10 +1,4 @@
-"""Sends the streaming GET of a list or watch, and enforces its timeouts.
-
-aiohttp is imported inside the functions, because that takes 0.1 s, which `import informer` should not pay. A caller
-that has an `ApiClient` has already imported it.
-"""
-
-from __future__ import annotations
+"""Sends the streaming GET of a list or watch, and enforces its timeouts."""
 
 import asyncio
 import socket
@@ -12,12 +6,15 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from typing import Any
 
-from informer._client.http import disconnects, pool
-from informer._client.http.api_errors import ERROR_BYTES, errors_as_api_error, status_error
+lazy import aiohttp
+
+from informer._client.http import pool
 from informer._client.http.limited import LimitedBody
 from informer._client.http.transport import Transport
 from informer._core.errors import AnswerTooLargeError, ApiError
 from informer._listerwatcher import timeouts
+lazy from informer._client.http import disconnects
+lazy from informer._client.http.api_errors import ERROR_BYTES, errors_as_api_error, status_error
 
 
 @asynccontextmanager
@@ -42,8 +39,6 @@ async def get(
         ApiError: The status is not 200, the response did not start within `first_byte` seconds, or the connection
             failed.
     """
-    import aiohttp  # noqa: PLC0415 - see the module's docstring
-
     limits = aiohttp.ClientTimeout(total=None, connect=timeouts.CONNECT, sock_connect=timeouts.CONNECT)
     headers = {"Accept": "application/json", **headers}
     async with AsyncExitStack() as stack:
@@ -95,8 +90,6 @@ async def _read_some(response: Any) -> bytes:
 
     A failure is ignored, as the status code is enough.
     """
-    import aiohttp  # noqa: PLC0415 - see the module's docstring
-
     body = bytearray()
     try:
         async with asyncio.timeout(timeouts.ERROR_BODY):

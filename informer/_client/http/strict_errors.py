@@ -1,7 +1,5 @@
 """Reads the error with which the API server rejects a request that has `fieldValidation=Strict`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,11 +1,11 @@
 """Keeps credentials out of exceptions, because Sentry, Rich and similar tools record each frame's local variables."""
 
-from __future__ import annotations
-
 import sys
 import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any
+
+import aiohttp
 
 
 async def without_credentials[T](call: Callable[[], Awaitable[T]]) -> T:
@@ -20,8 +20,6 @@ async def without_credentials[T](call: Callable[[], Awaitable[T]]) -> T:
 
 def _strip(error: BaseException | None, done: set[int]) -> None:
     """Remove the traceback and any credentials from an exception, and from every exception that is linked to it."""
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
-
     if error is None or id(error) in done:
         return
     done.add(id(error))

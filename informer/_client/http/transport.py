@@ -4,24 +4,22 @@
 library's own session. `LazyTransport` in `lazy_client.py` starts as the second and can become the first.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import Any, Protocol, cast
 
 from attrs import frozen
+lazy import aiohttp
 
 from informer._client.http import redirects
 from informer._client.http.server_warnings import log_warnings
-from informer._client.http.tracebacks import without_credentials
 from informer._core import logs
+lazy from informer._client.http.tracebacks import without_credentials
 
-if TYPE_CHECKING:
-    import aiohttp
+type Timeout = aiohttp.ClientTimeout | float | None  # As an alias, it is not evaluated when attrs builds `Request`.
 
 SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
 """aiohttp raises one of these if its session is closed before a request gets a connection. That is not a bug if the
@@ -52,7 +50,7 @@ class Request:
     path: str
     query: Mapping[str, str]
     headers: Mapping[str, str]
-    timeout: aiohttp.ClientTimeout | float | None
+    timeout: Timeout
     body: object
 
 
@@ -96,7 +94,7 @@ class Transport(ABC):
         *,
         query: Mapping[str, str],
         headers: Mapping[str, str],
-        timeout: aiohttp.ClientTimeout | float | None,  # noqa: ASYNC109 - aiohttp then closes the connection as well
+        timeout: Timeout,  # noqa: ASYNC109 - aiohttp then closes the connection as well
         body: object = None,
         sensitive: bool = False,
     ) -> aiohttp.ClientResponse:
@@ -198,8 +196,6 @@ def _without_quotation(error: Exception) -> Exception | None:
     This applies to every resource, because the quoted bytes can be the rest of an earlier response on the same
     connection, such as a Secret whose Content-Length was too short.
     """
-    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
-
     cause = error.__cause__
     if isinstance(error, aiohttp.ClientResponseError) and isinstance(cause, aiohttp.http.HttpProcessingError):
         # Drop the status too. aiohttp invents a 400, which would make an eviction look invalid.

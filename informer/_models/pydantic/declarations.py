@@ -1,7 +1,5 @@
 """Find what the attributes in a pydantic class declare that its core schema does not record."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress

@@ -5,8 +5,6 @@ reports errors of its own, and a validator may have moved a value. `locate` ther
 the locations together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Any, NamedTuple

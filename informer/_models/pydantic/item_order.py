@@ -1,13 +1,12 @@
 """Find the item from which each item of a written list came, although a custom serializer may have reordered the list."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from importlib import import_module
 from itertools import chain
 from typing import Any
+
+lazy import pydantic_core
 
 from informer._codec.json_equality import canonical_json
 from informer._core.problems import Path
@@ -121,6 +120,6 @@ def _has_only_scalars(written: list[Any]) -> bool:
 def _as_json(items: Sequence[Any], *, exclude_none: bool = False) -> list[Any] | None:
     """Return some items as JSON values, or None if only the list's serializer can write them."""
     with suppress(Exception):
-        convert = import_module("pydantic_core").to_jsonable_python
+        convert = pydantic_core.to_jsonable_python
         return [*convert(items, by_alias=True, exclude_none=exclude_none, bytes_mode="hex", fallback=str)]
     return None

@@ -8,8 +8,6 @@
 A custom serializer may reorder or filter a list, so step 3 pairs its items by their content (`item_order`).
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import math

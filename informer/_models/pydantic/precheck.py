@@ -4,8 +4,6 @@ Most objects have no null that matters, no value that pydantic would coerce, and
 be given their JSON as it is, which takes half the time of normalizing it first (`input`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Union
 

@@ -5,8 +5,6 @@ If a serializer may have given a list or a map another order in JSON mode, the w
 could get the secret of another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from enum import Enum

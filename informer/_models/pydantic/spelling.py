@@ -1,7 +1,5 @@
 """Find misspelled keys in a pydantic class, by the rules in `models.spelling`. `keys` does so for other classes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

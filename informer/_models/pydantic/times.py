@@ -3,8 +3,6 @@
 Even in strict mode, pydantic takes `"20300101"` for seconds since 1970, and accepts a `datetime` without a time zone.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import date, datetime

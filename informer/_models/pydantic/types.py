@@ -3,11 +3,10 @@
 Only pydantic's own hook, `__get_pydantic_core_schema__`, leads here, so pydantic remains an optional dependency.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from importlib import import_module
 from typing import Any
+
+lazy import pydantic_core
 
 OWN_TYPE = "kube_informer_type"
 """The key in a core schema's `metadata` that holds our class. It distinguishes our validators from the user's."""
@@ -29,7 +28,6 @@ def schema(
         write: Converts an instance to a JSON value.
         written_as: The name of the `pydantic_core.core_schema` function that describes that JSON value.
     """
-    pydantic_core = import_module("pydantic_core")
     core = pydantic_core.core_schema
 
     def validate(value: object, _inner: object) -> object:

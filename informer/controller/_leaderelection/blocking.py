@@ -1,7 +1,5 @@
 """Detects a blocked event loop, so that a lost Lease is not wrongly blamed on an API server outage."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

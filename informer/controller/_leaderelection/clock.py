@@ -1,7 +1,5 @@
 """The clock with which a leader measures how long its Lease remains valid."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -14,8 +14,6 @@ only one process at a time is in here
 The candidates compete for a Lease, which has the same format as client-go's, so a Go program can be one of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

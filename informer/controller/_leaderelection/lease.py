@@ -1,7 +1,5 @@
 """Reads and writes the Lease of an election over dedicated connections. `elector.py` decides when to do so."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

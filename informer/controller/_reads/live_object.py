@@ -5,8 +5,6 @@
 3. The reconcile keeps the object as the baseline of that instance, so that a status patch sends only the caller's changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
@@ -14,7 +12,6 @@ from typing import Any
 from informer._cache.instances import instance_of
 from informer._client.decoder import ItemDecoder
 from informer._client.http import single_request
-from informer._client.http.api_errors import status_error
 from informer._core.errors import ApiError, QuarantinedError, is_gone
 from informer._core.objects import KubeObject
 from informer._core.quarantined import QuarantinedObject
@@ -25,6 +22,7 @@ from informer._listerwatcher.protocol import Withheld
 from informer._models.reader import Reader
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.send.writer import Writer
+lazy from informer._client.http.api_errors import status_error
 
 _MAX_READERS = 64
 """The most readers that are kept. A class that is defined inside a reconcile function is a new model each time."""

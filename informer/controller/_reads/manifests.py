@@ -6,8 +6,6 @@
    established it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

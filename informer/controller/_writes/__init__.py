@@ -24,5 +24,3 @@ which know nothing of verbs. The other modules support the stages:
 - `conditions.py` merges `status.conditions`.
 - `events.py` writes Events. They are sent in the background and do not pass through the pipeline.
 """
-
-from __future__ import annotations

@@ -1,7 +1,5 @@
 """Run the write calls of one reconcile: in order for each object, within a time limit, and safe from cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """`Condition`, and the rules for merging conditions into `status.conditions`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Find the object that an Event is about, if the caller has only an instance of its model."""
 
-from __future__ import annotations
-
 from attrs import Factory, define
 
 from informer._core.objects import KubeObject

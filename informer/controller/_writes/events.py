@@ -1,7 +1,5 @@
 """Record the Kubernetes Events that `kubectl describe` shows, rate limited like client-go. `Delivery` writes them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import heapq

@@ -8,8 +8,6 @@ The `fieldsV1` of an entry is a tree that mirrors the object. We call each key i
 - `.` marks the parent itself as owned, in addition to its children.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from typing import Any

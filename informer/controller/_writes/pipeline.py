@@ -1,7 +1,5 @@
 """Run a verb through the stages that all writes share. The package docstring describes the stages."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """`ReconcileWriter`: the state that all writes of one reconcile share, and the requests that update it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

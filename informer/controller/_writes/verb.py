@@ -4,8 +4,6 @@ The *base* of an attempt is the state of the object that the attempt is planned 
 package docstring describes the five stages.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The API server's error responses. The `v1.Status` bodies are copied from Kubernetes 1.34."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How built-in kinds differ from each other and from custom resources, as observed on Kubernetes 1.34."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Iterable, Mapping, Set

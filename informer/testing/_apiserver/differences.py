@@ -4,8 +4,6 @@ Existing tests may rely on the fake's result, so it stays, and the note must not
 stderr: `warnings.warn` raises under `-W error`, and many tests assert that nothing was logged.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The discovery documents that clients such as kubectl read first: API groups, resources and the server version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

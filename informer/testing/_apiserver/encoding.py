@@ -1,7 +1,5 @@
 """JSON encoding that matches the API server's in key order, escaping and number format."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

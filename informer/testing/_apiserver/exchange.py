@@ -1,7 +1,5 @@
 """`Exchange`: one HTTP request and its response, which faults can change, delay or truncate."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import gzip

@@ -1,7 +1,5 @@
 """The fake's replacement for etcd: a global version counter, the current objects, and a log of recent changes."""
 
-from __future__ import annotations
-
 import bisect
 import json
 from collections.abc import Callable, Mapping, Sequence

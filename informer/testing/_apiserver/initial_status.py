@@ -1,7 +1,5 @@
 """The `status` that the API server gives a new object of a built-in kind, as observed on Kubernetes 1.34."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The fake server's listening socket and connections. The server can be restarted on the same port."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

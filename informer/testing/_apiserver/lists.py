@@ -1,7 +1,5 @@
 """LIST requests: resource version semantics, pagination from a snapshot, selectors, and validation of the options."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -8,8 +8,6 @@ Throughout this module, "typed" means that the real server decodes the value int
 built-in kinds, and of the metadata of every object.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final

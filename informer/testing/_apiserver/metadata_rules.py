@@ -1,7 +1,5 @@
 """The API server's validation and normalization of `metadata`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -3,14 +3,12 @@
 The rules and the error messages are those of Kubernetes 1.34.
 """
 
-from __future__ import annotations
-
 import json
-import random
 import re
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import UTC, datetime
+from random import Random
 from typing import Any, Final, Literal
 
 from attrs import Factory, define, field, frozen
@@ -178,7 +176,7 @@ class Objects:
     history: History
     served: Mapping[tuple[str, str, str], Served]
     now: Callable[[], datetime]
-    random: random.Random = field(factory=lambda: random.Random(0))  # seeded, so names and UIDs are repeatable
+    random: Random = field(factory=lambda: Random(0))  # seeded, so names and UIDs are repeatable
     finish_deletions: bool = True
     adds_status: bool = False
     after_write: Callable[[Served, Key], None] = lambda _served, _key: None

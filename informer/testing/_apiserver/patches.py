@@ -1,7 +1,5 @@
 """JSON merge patch (RFC 7396) and JSON patch (RFC 6902) on decoded objects."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

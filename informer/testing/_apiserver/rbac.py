@@ -1,7 +1,5 @@
 """Generates an RBAC role from the requests that a program has made."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final

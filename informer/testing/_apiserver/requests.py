@@ -1,7 +1,5 @@
 """`RecordedRequest`: an HTTP request, with its URL path parsed into the parts of a Kubernetes API request."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """Request dispatch: faults come first, then authentication, then authorization, and then the verb's handler."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 

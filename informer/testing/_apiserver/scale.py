@@ -1,7 +1,5 @@
 """The subresource `scale`: an object's replicas, read and written as a Scale of autoscaling/v1."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A custom resource has the schema of its stored CRD. A built-in kind has the fiel
 which is generated from the API server's OpenAPI document.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final, get_args, get_origin
@@ -16,6 +14,7 @@ from informer._models.classes import describe, is_generated
 from informer.checks._crd_schema import version_schema
 from informer.testing._apiserver.encoding import METADATA_MEMBERS
 from informer.testing._apiserver.metadata_rules import OWNER_MEMBERS
+lazy from informer._client.generated_package import client
 
 _OWNERS: Final = {"items": {"properties": dict.fromkeys(OWNER_MEMBERS, ANYTHING)}}
 _METADATA: Final = {"properties": dict.fromkeys(METADATA_MEMBERS, ANYTHING) | {"ownerReferences": _OWNERS}}
@@ -34,8 +33,6 @@ def of_custom_resource(resource: Resource, crd: Mapping[str, Any]) -> Schema:
 @cache
 def of_built_in(resource: Resource) -> Schema:
     """Return the schema of a built-in kind. If kubernetes-asyncio does not describe it, every field is allowed."""
-    from informer._client.generated_package import client  # noqa: PLC0415 - imports aiohttp
-
     if int(client.__version__.partition(".")[0]) < _IMITATED_RELEASE:
         return ANYTHING  # its classes lack the newer fields, so valid objects would be rejected
     name = resource.version.capitalize() + built_in_kind(resource)

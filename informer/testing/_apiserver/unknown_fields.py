@@ -4,8 +4,6 @@ A write with `fieldValidation=Strict` is rejected. Otherwise the field is pruned
 request has `fieldValidation=Ignore`. A server-side apply disregards that parameter; see `_fails_apply`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

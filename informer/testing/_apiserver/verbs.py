@@ -1,7 +1,5 @@
 """The handlers of the REST verbs. Each parses a request, calls the object store, and sends the response."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """WATCH requests: streams the change log as events, with bookmarks, streaming lists, selectors and timeouts."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

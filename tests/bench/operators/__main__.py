@@ -1,7 +1,5 @@
 """One operator beside the same in kopf or on another checkout of this library, each on a real API server of its own."""
 
-from __future__ import annotations
-
 import argparse
 import importlib.metadata
 import importlib.util

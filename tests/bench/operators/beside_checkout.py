@@ -1,7 +1,5 @@
 """The CPU time of this checkout's library beside that of another checkout, in interleaved pairs."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import statistics

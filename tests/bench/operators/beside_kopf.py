@@ -1,7 +1,5 @@
 """Time, CPU, memory and requests of each operator: for new objects, and after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import statistics

@@ -1,7 +1,5 @@
 """An API server without controllers, with Websites, and an operator's process on it. Linux only, for `/proc`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

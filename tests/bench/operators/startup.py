@@ -4,8 +4,6 @@ All programs take turns on one API server, each in a new namespace. The order is
 a drift of the machine affects them alike.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import importlib.metadata

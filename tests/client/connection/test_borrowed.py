@@ -1,7 +1,5 @@
 """Requests with the settings of the official package's blocking client. These tests pass with its versions 33 to 37."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import enum

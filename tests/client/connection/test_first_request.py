@@ -1,7 +1,5 @@
 """`informer.connect` from a kubeconfig to the first request."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -2,8 +2,6 @@
 
 # ruff: noqa: ASYNC240 - the files are what is tested
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """How `informer.connect` selects a cluster and reports an invalid kubeconfig. No test here sends a request."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The small client of `open_sender`. `test_login.py` and `tests/security` run their tests against it too."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

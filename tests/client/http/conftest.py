@@ -1,7 +1,5 @@
 """Fixtures that run a test with each of aiohttp's variants, whichever version is installed."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp.http_parser import HttpResponseParserPy
 

@@ -1,7 +1,5 @@
 """Requests and responses are the same with kubernetes-asyncio and with `kubernetes.aio`."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import inspect

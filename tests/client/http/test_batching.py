@@ -1,7 +1,5 @@
 """`informer._client.http.batching`: a busy watch is read in batches, a quiet one at once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

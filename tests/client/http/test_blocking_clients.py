@@ -1,7 +1,5 @@
 """The official blocking client is rejected by every asyncio entry point, and the clients that resemble it are not."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """`informer._client.http.body`: reading a response body in chunks, or in lines of any length."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import random

@@ -1,7 +1,5 @@
 """A proxy that closes its TLS connection after each response, and a reader that is slower than the network."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import socket

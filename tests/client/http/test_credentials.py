@@ -1,7 +1,5 @@
 """Expired credentials are refreshed from the kubeconfig, and never replaced by those of another user."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

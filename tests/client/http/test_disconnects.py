@@ -1,7 +1,5 @@
 """A reader detects a closed or broken connection within seconds."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib

@@ -1,7 +1,5 @@
 """A response that aiohttp cannot parse is a connection error, and no error quotes it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import asynccontextmanager, closing, suppress

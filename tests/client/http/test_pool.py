@@ -1,7 +1,5 @@
 """Watches do not starve other requests of pooled connections."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from pathlib import Path

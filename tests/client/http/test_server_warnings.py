@@ -1,7 +1,5 @@
 """What the server says in Warning headers reaches the log, once."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests for a single object: retries after a 401, and truncated responses."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

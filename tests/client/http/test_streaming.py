@@ -1,7 +1,5 @@
 """One GET over the caller's client, bounded in time, and the ApiError for each of its failures."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """A body that has neither a length nor chunks ends with its TLS connection, as with nginx's `chunked_transfer_encoding off`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager, closing

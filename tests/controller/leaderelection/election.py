@@ -4,8 +4,6 @@ Each process runs the real elector on a real event loop in a thread. Only one th
 them wait, so that a minute takes milliseconds and a schedule always plays the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import json

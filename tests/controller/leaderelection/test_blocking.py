@@ -1,7 +1,5 @@
 """A lease that is lost to a blocked event loop, and one that is lost to an outage."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

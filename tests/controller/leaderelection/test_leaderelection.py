@@ -1,7 +1,5 @@
 """Leader election over HTTP, with both clients. `test_leaderelection_simulation.py` covers random orders of events."""
 
-from __future__ import annotations
-
 import asyncio
 import doctest
 import json

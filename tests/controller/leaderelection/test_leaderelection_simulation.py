@@ -3,8 +3,6 @@
 `INFORMER_FAULT_EXAMPLES` asks for more schedules than the ordinary tests can afford, and for other ones each time.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from typing import get_args

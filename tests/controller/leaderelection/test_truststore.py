@@ -1,7 +1,5 @@
 """Leader election in a program that verifies certificates with the operating system's trust store."""
 
-from __future__ import annotations
-
 import aiohttp
 import truststore
 

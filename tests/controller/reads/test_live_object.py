@@ -1,7 +1,5 @@
 """`Context.get`."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import logging

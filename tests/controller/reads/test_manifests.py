@@ -1,7 +1,5 @@
 """`Context.resource_for`."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

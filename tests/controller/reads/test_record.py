@@ -1,7 +1,5 @@
 """The record of what a reconcile has read."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

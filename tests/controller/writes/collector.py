@@ -1,7 +1,5 @@
 """A garbage collector for the fake server, by the rules of the one in kube-controller-manager."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

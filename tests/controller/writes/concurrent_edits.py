@@ -3,8 +3,6 @@
 The expected state is computed without the library: each field has the value of whoever changed it last.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -4,8 +4,6 @@ Each change works on a dict and on an instance alike. The expected object is the
 JSON, so it is computed without the library's encoder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Writes with a key that the library guesses wrongly. The fake server and a real one run the same checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import ApiError, Resource

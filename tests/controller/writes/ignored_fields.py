@@ -1,7 +1,5 @@
 """Writes of which an API server would ignore a part. The fake server and a real one run the same checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import ApiError

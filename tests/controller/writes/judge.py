@@ -4,8 +4,6 @@ The operator writes in one namespace. A plain client sends each of the same writ
 both. After each call the two must hold the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

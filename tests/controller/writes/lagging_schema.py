@@ -3,8 +3,6 @@
 Each check receives the context of a reconcile of the Gadget `a`, and the resource of that Gadget.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

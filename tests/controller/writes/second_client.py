@@ -5,8 +5,6 @@ the server's objects after every call. The generated program never names that cl
 `adopt=True` or `foreign=True`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

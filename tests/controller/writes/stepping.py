@@ -1,7 +1,5 @@
 """An operator whose reconciles a test runs one at a time, with a log of the requests that each one makes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

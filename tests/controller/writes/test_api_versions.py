@@ -1,7 +1,5 @@
 """Migrating, restoring and repairing `managedFields` across API versions. tests/real covers real conversion."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The tables of what an apply decides, without a server."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which requests an apply sends, in each situation that it treats specially."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 

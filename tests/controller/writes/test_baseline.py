@@ -1,7 +1,5 @@
 """An instance is compared with the state that the caller read, so a write does not undo another client's change."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Which value types a write accepts, and how it encodes them."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import enum

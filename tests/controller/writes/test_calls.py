@@ -1,7 +1,5 @@
 """How a write call ends if it is cancelled, or runs out of time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A cleanup neither leaks an object silently, nor deletes data that a user has just added."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """How conditions are merged into a stored status."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer.controller import Condition

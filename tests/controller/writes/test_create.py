@@ -1,7 +1,5 @@
 """`context.create`: owned by default, visible to the next reconcile, and never duplicated by a retry."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """An object that a finalizer creates during a foreground deletion is collected with its owner, even after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

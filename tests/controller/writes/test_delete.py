@@ -1,7 +1,5 @@
 """The name and the `resource_version` precondition of `Context.delete`."""
 
-from __future__ import annotations
-
 import pytest
 
 from informer import ApiError

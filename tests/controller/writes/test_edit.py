@@ -1,7 +1,5 @@
 """The requests and errors of `Context.edit`. `tests/models/test_overlay.py` covers what is written for an instance."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

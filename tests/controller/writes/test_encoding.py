@@ -1,7 +1,5 @@
 """Special cases in encoding instances: timestamps, durations, None, metadata, and the spelling of keys."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Events: their names, their counts, their limits, and what happens when they cannot be written."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

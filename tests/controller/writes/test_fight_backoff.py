@@ -1,7 +1,5 @@
 """Skipping no-op writes, backing off from a client that reverts writes, and limiting hot loops."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

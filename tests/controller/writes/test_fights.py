@@ -1,7 +1,5 @@
 """Which field and which command the warning about a write fight names."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """When a repeated write counts as a fight, and when the backoff ends."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

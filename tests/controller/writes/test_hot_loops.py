@@ -1,7 +1,5 @@
 """Which field the warning about a hot loop names."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

@@ -1,7 +1,5 @@
 """A patch raises if the server would ignore its status, or the metadata beside a status."""
 
-from __future__ import annotations
-
 import pytest
 from kubernetes_asyncio.client import CoreV1Api
 

@@ -1,7 +1,5 @@
 """Writing a model instance changes only the fields that the caller has set."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import logging

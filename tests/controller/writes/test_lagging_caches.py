@@ -1,7 +1,5 @@
 """Which known state may be used to skip a write, while a cache lags behind or does not cover the object."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Strict validation may reject only a key that the library has guessed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Which part of `controller/writes` may import which."""
 
-from __future__ import annotations
-
 from tests.test_imports import imported_modules, modules
 
 PREFIX = "informer.controller._writes."

@@ -1,7 +1,5 @@
 """Writes that replace a list which another client changes too."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

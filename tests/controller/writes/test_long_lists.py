@@ -1,7 +1,5 @@
 """The work of an apply grows linearly with the length of a list. It is counted in function calls, and not timed."""
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -1,7 +1,5 @@
 """Migrating an earlier operator's fields and finalizers, and converging despite user edits and webhooks."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

@@ -1,7 +1,5 @@
 """A name often comes from a user's object, so it must select nothing but the object of that name."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes

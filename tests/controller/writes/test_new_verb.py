@@ -1,7 +1,5 @@
 """A verb that implements nothing but its request still gets the safeguards of the pipeline."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 

@@ -1,7 +1,5 @@
 """A write is skipped only if sending it would not change the stored object."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """What `managedFields` prove about an apply, on objects that only a real server would produce."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Which known state of an object proves that a write is a no-op."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Randomized schedules of operators, a user, the garbage collector and a client that reverts writes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -3,8 +3,6 @@
 `tests/real/test_other_reconciles_real.py` runs the same tests on a real server.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext

@@ -1,7 +1,5 @@
 """No write is skipped on the evidence of a cache that this process knows to be outdated."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from threading import Thread

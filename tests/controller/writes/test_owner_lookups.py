@@ -1,7 +1,5 @@
 """How owners are looked up, and how an object that a finalizer created gets its owner later."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """No write makes the garbage collector delete an object that would have stayed."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """Which objects and fields an operator takes, and which it leaves alone."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext, suppress
 from itertools import count

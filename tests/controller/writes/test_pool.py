@@ -1,7 +1,5 @@
 """Which repeated creates are replacements, and which are slowed down. The operator is the program of writes.md."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """The caller's own preconditions in a patch, and the generation that a condition claims."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

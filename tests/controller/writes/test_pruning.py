@@ -3,8 +3,6 @@
 `tests/real/test_silent_losses_real.py` runs the tests that take a `scene` on a real server.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from unittest import mock

@@ -3,8 +3,6 @@
 A change that is made just before a request is one that no cache can have seen, so these tests cover lagging caches too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """A patch refuses an instance that may have been read, and a status patch refuses one whose meaning is unclear."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """What the Event `ReconcileFailed` says about a write that the library has refused."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

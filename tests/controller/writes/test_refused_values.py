@@ -1,7 +1,5 @@
 """Values, keys and responses that a write refuses, and objects that are nested as deeply as is allowed."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime, timedelta
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Diagnosing rejected writes: a proxy's 404, a defaulted field, and an object without managedFields."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

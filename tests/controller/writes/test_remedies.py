@@ -4,8 +4,6 @@
 workload are run in `test_other_reconciles.py` and `tests/real/test_cleanups_real.py`.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Telling a write fight from a user who sets a marker (a label or annotation that triggers work) again."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """No write loses another client's data under default settings."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """How a reconcile sets back a field that has changed since it was read."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

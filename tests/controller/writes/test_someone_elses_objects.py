@@ -1,7 +1,5 @@
 """By default, an operator neither overwrites nor deletes an object that is someone else's."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """Patches that are based on a read which another client's edit has outdated."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

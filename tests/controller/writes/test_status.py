@@ -1,7 +1,5 @@
 """Conditions in the status of any object, and the defaults of a status instance."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Literal
 

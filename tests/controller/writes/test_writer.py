@@ -1,7 +1,5 @@
 """How requests are sent and counted, and which cache is asked for an object."""
 
-from __future__ import annotations
-
 import pytest
 from prometheus_client import CollectorRegistry
 

@@ -1,7 +1,5 @@
 """The simulated cluster, in place of the plain fake server."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Helpers that run a drain on the simulated cluster, and tell when it sent which request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """A fake API server with the kubelets, workloads, webhooks and controllers that a drain needs."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

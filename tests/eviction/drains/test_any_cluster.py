@@ -1,7 +1,5 @@
 """Drains of generated workloads, budgets, webhooks and volumes, with restarts of the program and outages of the server."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """What a drain does when events, failures and cancellations fall between or into its steps, on the virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`Drainer.close`: what a closed `Drainer` leaves on its factory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """`drain`, `cordon` and `uncordon` on the virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

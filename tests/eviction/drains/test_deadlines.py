@@ -1,7 +1,5 @@
 """Every requeue that a step returns before its deadline carries that deadline."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

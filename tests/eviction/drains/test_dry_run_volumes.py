@@ -1,7 +1,5 @@
 """What a dry run predicts about volumes, compared with the result of the real drain."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

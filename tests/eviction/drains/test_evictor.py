@@ -1,7 +1,5 @@
 """How evictions are sent, and what follows from each response."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

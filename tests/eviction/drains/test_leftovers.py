@@ -1,7 +1,5 @@
 """A node is not drained while a pod may still run on it, a volume is still attached, or it is schedulable again."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """Play the same generated scenes against `drain`, and against a loop of `evict_node` with a `BudgetIndex`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

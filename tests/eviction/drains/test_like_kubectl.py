@@ -1,7 +1,5 @@
 """Drain scenarios and flags that are compared with kubectl, on the virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """How many `Drainer`s of one factory may drain the same node."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

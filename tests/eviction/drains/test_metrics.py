@@ -1,7 +1,5 @@
 """What the metrics of a drain count."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from typing import Any

@@ -1,7 +1,5 @@
 """Drains beside webhooks, volumes and pods that others depend on, on the virtual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Hashable

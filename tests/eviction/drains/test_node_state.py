@@ -1,7 +1,5 @@
 """How `NodeState` merges lists and events, and what it shares with other drains. It needs no loop and no server."""
 
-from __future__ import annotations
-
 import math
 
 import msgspec

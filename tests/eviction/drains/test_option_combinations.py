@@ -1,7 +1,5 @@
 """Options of a drain in combination with a deadline, or with changes that other clients make to its pods."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 

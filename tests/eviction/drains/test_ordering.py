@@ -1,7 +1,5 @@
 """How long a critical pod waits for the other pods of its node."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import Mock

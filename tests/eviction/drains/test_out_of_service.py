@@ -1,7 +1,5 @@
 """Unreachable nodes with the taint `out-of-service`, whose pods and volumes the control plane removes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Any

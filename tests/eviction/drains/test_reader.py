@@ -1,7 +1,5 @@
 """When a drain reads its node, and what it does if that fails."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

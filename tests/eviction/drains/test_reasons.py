@@ -1,7 +1,5 @@
 """`NodeProgress.reasons` says, as data, why each pod blocks its node."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

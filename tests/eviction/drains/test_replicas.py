@@ -1,7 +1,5 @@
 """How long the last ready pod of a workload waits for a replacement."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the progress of a node says about pods that have not left."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which pods that tolerate the cordon stay on the node as replacements."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

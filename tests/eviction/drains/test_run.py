@@ -1,7 +1,5 @@
 """How a drain of several nodes ends, and what it reports."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

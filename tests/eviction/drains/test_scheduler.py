@@ -1,7 +1,5 @@
 """Which node gets a PDB's next disruption, when a probe is sent, and which nodes are woken."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

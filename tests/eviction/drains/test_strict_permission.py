@@ -1,7 +1,5 @@
 """A strict drain checks that it may list VolumeAttachments before it changes anything."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which volumes a drain waits for."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from typing import Any

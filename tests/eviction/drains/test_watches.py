@@ -1,7 +1,5 @@
 """Which watches a drain opens, and how it polls without them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

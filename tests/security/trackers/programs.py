@@ -1,7 +1,5 @@
 """Parts of the programs that run under an error tracker."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

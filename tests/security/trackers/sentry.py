@@ -1,7 +1,5 @@
 """The real Sentry SDK, version 2 or 3, with a transport that keeps the events in memory."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What an operator reports when `sys.exit()` ends its event loop. This closes nothing, so it runs in a child process."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -1,7 +1,5 @@
 """A failed login gives an error tracker no credential."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 

@@ -1,7 +1,5 @@
 """An error tracker gets an operator's bugs, but neither its expected failures nor its Secrets."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

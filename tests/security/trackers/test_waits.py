@@ -1,7 +1,5 @@
 """The errors of waits, drains and blocking calls give an error tracker no secret."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

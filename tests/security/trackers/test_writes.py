@@ -1,7 +1,5 @@
 """A failed write gives an error tracker no sensitive value."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from contextlib import suppress

@@ -7,8 +7,6 @@
 3. `fix_micro_times` adjusts the few timestamps for which the server accepts only one format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from functools import partial

@@ -5,8 +5,6 @@
 3. The patch is the difference between the stored JSON and that result, provided that the model can read the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -11,8 +11,6 @@ status that the reconcile has received, and only if it had a value there (`_is_c
 Lists need none of this, because a patch replaces them as a whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 

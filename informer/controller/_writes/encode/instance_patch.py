@@ -1,7 +1,5 @@
 """`InstanceBody` and `InstancePatch`: encoded bodies that know how their fields came from instances."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

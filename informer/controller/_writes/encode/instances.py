@@ -12,8 +12,6 @@ A patch of anything but the status takes no instance of a class that the resourc
 "leave it" or "set it back", and a list would overwrite other clients' items. Only an edit knows what was changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Convert the Python values in a body to JSON values, and reject values that the server or Go programs cannot read."""
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import json

@@ -1,7 +1,5 @@
 """Encode and validate the operations of a JSON Patch, and find the fields that they touch."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -9,8 +9,6 @@ where the caller's intent is unclear. An unset pydantic field is not rejected, b
 partial update looks, so `kept_fields` only finds the ones to warn about.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Any
 

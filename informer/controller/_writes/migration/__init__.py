@@ -1,3 +1,1 @@
 """Rewrite `metadata.managedFields`, so that an apply can remove fields that another field manager has set."""
-
-from __future__ import annotations

@@ -13,8 +13,6 @@ Each entry of `managedFields` names its fields in one API version, so a migratio
    its previous manager.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

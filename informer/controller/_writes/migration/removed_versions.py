@@ -3,8 +3,6 @@
 The server must convert the object to the version of every entry, so it fails each apply to such an object with 500.
 """
 
-from __future__ import annotations
-
 import re
 
 from informer._core.errors import ApiError

@@ -3,8 +3,6 @@
 In all functions, `manager` is the field manager of our apply, and `others` are the managers named in `take_fields_of`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from informer._core.objects import KubeObject

@@ -1,3 +1,1 @@
 """Stage 2 of a write: skip the request if it would change nothing."""
-
-from __future__ import annotations

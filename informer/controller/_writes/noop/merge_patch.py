@@ -1,7 +1,5 @@
 """Predict the effect of a JSON merge patch (RFC 7386) on a stored value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 

@@ -7,8 +7,6 @@ There are two independent proofs:
 - `matches_body` compares our fields with the body itself. This works after a restart, but not for normalized values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@
 of another controller is not adopted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -7,8 +7,6 @@ remedy, because the applier then owns them too, and a later apply without them r
 whether a map is atomic or was merely applied empty, so `require_kept` compares them with the result of a dry run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import reduce
 from typing import Any

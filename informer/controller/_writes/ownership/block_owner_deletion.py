@@ -5,8 +5,6 @@ The admission plugin OwnerReferencesPermissionEnforcement, which OpenShift enabl
 without those RBAC permissions must still be able to write, so the flag is left out for a while after a rejection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 

@@ -8,8 +8,6 @@ The process may restart in between. `_save` therefore lists those objects in an 
 `_load` reads that list in the next process.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ An object can refer to its parent in two ways:
   counts only where the caller acts like a pruner, and where leaving the object merely delays its deletion.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterator

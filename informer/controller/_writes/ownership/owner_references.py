@@ -8,8 +8,6 @@ that, nothing on the owner shows that its dependents were meant to survive.
 `safe_references` looks each owner up in the same way (`_look_up`), and keeps or drops its reference (`_is_safe`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Any

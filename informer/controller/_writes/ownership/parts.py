@@ -5,8 +5,6 @@ whole object, and two controllers may well replace each other's. Nothing in an o
 a field, so this check relies on memory. After a restart, one erasure can come before the error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -8,8 +8,6 @@
   not make an object ours, because a contribution may be made to anyone's object.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from enum import Enum, auto

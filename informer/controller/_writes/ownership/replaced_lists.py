@@ -12,8 +12,6 @@ Items are compared by value, so a changed item counts as one removal and one add
 A JSON Patch may also discard one item by its index. `require_same_items` raises if that is not the item that was read.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ The server would remove the field and default it to 1. The caller may mean that,
 autoscaler that has not scaled yet, so the apply raises and the caller has to choose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

@@ -10,8 +10,6 @@ A contribution *holds* a field that it has, or had after its last apply, unless 
 field too. So it can revert a person's edit, and one of several parents can be the first to change a common value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from informer._core.objects import KubeObject

@@ -1,3 +1,1 @@
 """Stage 5 of a write: remember it, in order to skip repeats and to detect write fights and hot loops."""
-
-from __future__ import annotations

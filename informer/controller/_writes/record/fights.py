@@ -1,7 +1,5 @@
 """Describe a write fight: which write keeps being undone, and by which field manager. `History` applies the backoff."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Self

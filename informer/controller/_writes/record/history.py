@@ -6,8 +6,6 @@ requests (see `metadata_checks.py`). `end_reconcile` then starts or extends an e
 through `wait_seconds`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Mapping

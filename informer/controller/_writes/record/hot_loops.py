@@ -5,8 +5,6 @@ due only if the same field changed in every one of the last reconciles, because 
 different field each time is making progress.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple, Protocol
 

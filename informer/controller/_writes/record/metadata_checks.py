@@ -7,8 +7,6 @@ The time between our own two writes would not show that, because it includes a s
 any backoff. `MetadataChecks` therefore looks at the cached object a fixed time after each write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 

@@ -12,8 +12,6 @@ cannot be prevented here. Until its pool is full, a correct function that create
 the same, and without the vacancies it would never fill that pool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set as AbstractSet
 
 from attrs import Factory, define

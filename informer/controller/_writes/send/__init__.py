@@ -1,3 +1,1 @@
 """Stage 4 of a write: send the request to the API server."""
-
-from __future__ import annotations

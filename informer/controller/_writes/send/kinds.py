@@ -1,7 +1,5 @@
 """Map between resources and kinds, using API discovery."""
 
-from __future__ import annotations
-
 from informer._client.discovery import Discovery
 from informer._client.http.transport import Transport
 from informer._codec.json_equality import canonical_json

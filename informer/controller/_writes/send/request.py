@@ -1,7 +1,5 @@
 """`Request`: the parts of an HTTP request that differ between kinds of write."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

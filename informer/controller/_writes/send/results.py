@@ -1,7 +1,5 @@
 """What is remembered about a write, for the other reconciles of the `Manager`."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from attrs import frozen

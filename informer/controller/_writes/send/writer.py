@@ -1,7 +1,5 @@
 """`Writer`: the access to the API server and to the caches that all controllers of one `Manager` share."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -15,7 +13,6 @@ from attrs import Factory, frozen
 from informer._client.announcements import Announcement
 from informer._client.discovery_cache import DiscoveryCache
 from informer._client.http import single_request
-from informer._client.http.api_errors import status_error
 from informer._client.http.transport import Transport
 from informer._codec import raw_json
 from informer._codec.json_equality import canonical_json
@@ -34,6 +31,7 @@ from informer.controller._writes.events import EventRecorder
 from informer.controller._writes.send.kinds import KindLookup
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.send.results import AppliedPart, LastWrite, ObjectId, object_id
+lazy from informer._client.http.api_errors import status_error
 
 _log = logging.getLogger("informer.controller")
 

@@ -18,5 +18,3 @@ What is stored? This decides whether a request is needed, and its precondition.
 
 A state is *whole* if it lacks no field. A metadata-only informer, or an informer's `decode`, may leave fields out.
 """
-
-from __future__ import annotations

@@ -8,8 +8,6 @@ An object has no baseline after a write whose fields we do not know, such as one
 instances are then compared with the newest state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any

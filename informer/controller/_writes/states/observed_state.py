@@ -4,8 +4,6 @@ A state comes from an informer's cache or from a response of the API server. Cac
 ignored while this process has made a write to the object that the state does not include.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -4,8 +4,6 @@ A listing is recorded as a reference to a shared `QuarantineSnapshot`, with its 
 use the snapshot's indexes, so that a delete does not get slower with the number of quarantined objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Set
 
 from informer._cache.read_hook import QuarantineSnapshot

@@ -1,7 +1,5 @@
 """Remember what a reconcile has changed in each object, so that its own changes are not taken for another client's."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

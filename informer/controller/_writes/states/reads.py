@@ -7,8 +7,6 @@ Most reconciles never consult the record. A listing is therefore kept by referen
 size. It is indexed by key when a write asks about its resource, and an entry becomes a `Read` only if its key is used.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple

@@ -25,5 +25,3 @@ The smallest example is `Trial` in `tests/controller/writes/test_new_verb.py`, a
 `_codec/json_patch.py`, which the fake API server uses too, and which a test compares with the real server.
 `edit.py` shows a body that is computed anew for each attempt.
 """
-
-from __future__ import annotations

@@ -11,8 +11,6 @@
 - `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

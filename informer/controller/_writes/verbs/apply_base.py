@@ -3,8 +3,6 @@
 A live read costs a request, so it is made only where the cache could lead to a wrong result that no 409 would correct.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 

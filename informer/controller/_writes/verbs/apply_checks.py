@@ -1,7 +1,5 @@
 """The checks that refuse an apply, and the reads and dry runs that they need. `ownership/` has their rules."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from informer._core.objects import KubeObject

@@ -6,8 +6,6 @@
 - `classify_failure`: whether another attempt can help.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum, auto
 

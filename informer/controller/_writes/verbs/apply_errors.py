@@ -5,8 +5,6 @@ those of another field manager (`_about_other_managers`), and those that the ser
 (`_about_defaulted_field`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 That state is called `base`. It is None if the object is assumed not to exist.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from informer._core.objects import KubeObject

@@ -1,7 +1,5 @@
 """Validate the arguments of an apply, and derive its field manager and ownership mode from them."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto

@@ -8,8 +8,6 @@ either creates the object, or fails with AlreadyExists, which proves that the fi
 If consecutive reconciles create the same body without a visible cause (see `record/pool.py`), they are slowed down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 

@@ -7,8 +7,6 @@ check after a conflict. `detect_noop` also leaves an object whose parent a listi
 `ownership/omitted_parents.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -8,8 +8,6 @@
 Unlike other verbs, an edit has no body until it has a base, and assumes nothing about what the caller has read before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

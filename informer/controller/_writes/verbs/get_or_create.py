@@ -1,7 +1,5 @@
 """`Context.get_or_create`: a server-side apply that can only create, so that an existing object is never changed."""
 
-from __future__ import annotations
-
 from attrs import evolve
 
 from informer._core.objects import KubeObject

@@ -5,8 +5,6 @@ copy of the whole object carries both along, so only a change counts. The server
 value in the patch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from informer._codec.json_equality import same_json

@@ -10,8 +10,6 @@ Each class here extends the merge patch of the same target, and `_JsonPatch` cha
 - `recover` finds out which operation has failed, because the server does not say.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -13,8 +13,6 @@
 The patches of the status subresource are in `status.py`. The classes in `json_patch.py` reuse all these steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Mapping
 from typing import Any

@@ -5,8 +5,6 @@ object. If a state of the object is known, a status patch therefore carries that
 after a conflict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 
