@@ -87,8 +87,13 @@ def _path(parts: Iterable[str | int]) -> Path:
 
 
 def masked_path(path: Path) -> Path:
-    """Return a path in which `MASK` replaces each key that may not be quoted, such as a URL."""
-    return tuple(part if isinstance(part, int) or may_quote_key(part) else MASK for part in path)
+    """Return a path in which `MASK` replaces each key that may not be quoted, such as a URL.
+
+    A key that is too long to be shown is not examined, because a hundred problems can share one that fills the object.
+    """
+    return tuple(
+        part if isinstance(part, int) or (len(part) <= _REASON_LIMIT and may_quote_key(part)) else MASK for part in path
+    )
 
 
 def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
@@ -150,7 +155,8 @@ class Problem:
 
     Attributes:
         path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
-            field. A key that is a URL or a connection string is `***`, and then the log advises `kubectl edit`.
+            field. A key that is a URL or a connection string, or has over 400 characters, is `***`, and then the log
+            advises `kubectl edit`.
         value: The invalid value as JSON. An object is `{...}`, a list is `[...]`, a hidden string is
             `*** (53 characters)`, and the value of a field that is declared secret is `***`. Empty if the field is
             missing or unknown, or if the resource is sensitive. `QuarantinedObject.to_dict()` has the value itself.

@@ -173,3 +173,12 @@ def test_reasons_are_concealed_if_the_declared_secrets_are_too_many_to_search(co
     problems = [Problem(("spec", n), "1", f"port {n}" + " ***" * masks) for n in range(99)]
     *_, last, constant = without_secrets([*problems, Problem(("spec", "x"), "1", safe_reason("is reserved"))], secrets)
     assert (last.reason, constant.reason) == (QUOTES_A_SECRET, "is reserved")
+
+
+@pytest.mark.parametrize(("length", "is_hidden"), [(400, False), (401, True), (1_400_000, True)])
+def test_overlong_key_is_hidden(length, is_hidden):
+    """When 100 problems lie below a key that is too long to be shown, it should hide the key, and offer no patch."""
+    key = "a" * length
+    problems = problems_of({"spec": {key: ["1"] * 100}}, checks.duration("spec[*][*]"))
+    assert [one.path for one in problems] == [("spec", "***" if is_hidden else key, n) for n in range(100)]
+    assert {bool(one.no_command) for one in problems} == {is_hidden}
