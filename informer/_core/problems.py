@@ -50,6 +50,7 @@ MORE_PROBLEMS = constant("and more problems")
 
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
+_SEARCHED_CHARACTERS = 4000
 _STEPS_FOR_VALUE = 1500
 
 
@@ -121,7 +122,16 @@ def _short_reason(text: str) -> str:
 
 def _masked_reason(text: str) -> str:
     require_string("each of reason, expected and no_command", text)
-    return _short_reason(text if is_declared_safe(text) else mask_url_tokens(mask_credentials(text)))
+    if is_declared_safe(text):
+        return _short_reason(text)
+    # Only the beginning is searched, because a hundred reasons can each quote a list that fills the object.
+    beginning, rest = text[:_SEARCHED_CHARACTERS], text[_SEARCHED_CHARACTERS:]
+    if "@" in rest:  # it may end a password that starts in the beginning
+        beginning += "@"
+    masked = mask_url_tokens(mask_credentials(beginning))
+    if rest and len(masked) <= _REASON_LIMIT:
+        return _short_reason(f"{masked}...")
+    return _short_reason(masked + rest)  # the rest is only counted
 
 
 def safe_reason(text: LiteralString, /) -> str:

@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from informer import Problem, checks, safe_reason
+from informer._core.credential_patterns import mask_credentials
 from informer._core.problems import QUOTES_A_SECRET
 from informer._core.search_budget import NOT_SEARCHED
 from informer._core.secret_values import without_secrets
@@ -182,3 +183,27 @@ def test_overlong_key_is_hidden(length, is_hidden):
     problems = problems_of({"spec": {key: ["1"] * 100}}, checks.duration("spec[*][*]"))
     assert [one.path for one in problems] == [("spec", "***" if is_hidden else key, n) for n in range(100)]
     assert {bool(one.no_command) for one in problems} == {is_hidden}
+
+
+def test_only_the_beginning_of_a_long_reason_is_searched(monkeypatch):
+    """When a reason quotes a huge list, it should search little of it for credentials, and still state its length."""
+    searched = []
+    monkeypatch.setattr(
+        "informer._core.problems.mask_credentials", lambda text: searched.append(text) or mask_credentials(text)
+    )
+    reason = f"canary is not in {['web'] * 200_000}"
+    assert Problem((), "", reason).reason == f"{reason[:400]}... ({len(reason)} characters)"
+    assert 0 < sum(map(len, searched)) < 10_000
+
+
+@pytest.mark.parametrize(
+    ("reason", "masked"),
+    [
+        ("cannot use db://me:{}@host", "cannot use db://***@..."),
+        ("cannot use 'me:{}@host'", "cannot use '***@..."),
+        ("cannot use password={}", "cannot use password=***..."),
+    ],
+)
+def test_password_that_extends_past_the_searched_beginning_is_masked(reason, masked):
+    """When a password ends far beyond the part of a reason that is searched, it should show none of it."""
+    assert Problem((), "", reason.format("hunter " * 2000)).reason == masked
