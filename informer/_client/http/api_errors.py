@@ -33,6 +33,8 @@ ERROR_BYTES = 256 << 10
 _REASON_CHARACTERS = 100
 # Unless a webhook has chosen one of these codes, the message quotes no value. The library's retries depend on its wording.
 _QUOTES_NO_VALUE = frozenset({404, 409, 429})
+# The authorizer never sees the body. A gap in the user's name would only reveal that a password equals a part of it.
+_NOT_AUTHORIZED = re.compile(r'\S+ (?:"[^"]*" )?is forbidden: User "[^"]*" cannot \w+ resource "')
 _MESSAGE = re.compile(r'"message":\s*("[^"\\]*+(?:\\.[^"\\]*+)*+)')
 
 _ADVICE_BY_ERRNO = {
@@ -149,7 +151,7 @@ def from_status(
     code = http_status if http_status != 200 else status.code or 500
     try:
         status = _redacted(without_hidden_keys(status), sensitive=sensitive)
-        if sent and (code not in _QUOTES_NO_VALUE or DENIAL.search(status.message)):
+        if sent and _may_repeat_the_request(code, status.message):
             status = _without_sent(status, sent)
     except OverBudgetError:
         status = _hidden_whole(status)
@@ -160,6 +162,12 @@ def from_status(
         causes=status.causes,
         retry_after=retry_after if retry_after is not None else status.retry_after,
     )
+
+
+def _may_repeat_the_request(code: int, message: str) -> bool:
+    if DENIAL.search(message):
+        return True
+    return code not in _QUOTES_NO_VALUE and not _NOT_AUTHORIZED.match(message)
 
 
 def _redacted(status: raw_json.Status, *, sensitive: bool) -> raw_json.Status:

@@ -123,6 +123,15 @@ def test_conflict_keeps_its_wording():
     assert shown(message, {"status": {"error": message}}, code=409) == message
 
 
+@pytest.mark.parametrize("target", ["secrets", 'secrets "db"'])
+def test_missing_permission_names_the_whole_user(target):
+    """When RBAC rejects a Secret whose password is a part of the user's name, the name should have no gap."""
+    user = "system:serviceaccount:ops:postgres-operator"
+    message = f'{target} is forbidden: User "{user}" cannot create resource "secrets" in API group ""'
+    error = rejected(message, {"stringData": {"password": "postgres"}}, code=403, sensitive=True)
+    assert error.message == f"PATCH: {message}"
+
+
 def test_large_request_keeps_a_short_explanation():
     """When a request has 50,000 strings and the message is short, only the repeated string should be masked."""
     sent = {"data": {f"key-{number}": f"a=b,{number}." for number in range(50_000)}}
