@@ -215,11 +215,16 @@ class InformerFactory:
             shard: Watch only this shard of the objects, for replicas that divide the work.
             checks: Functions that validate each object before it is decoded, such as
                 `checks.duration("spec.nodeDrainTimeout")`.
-            metadata_only: If True, request only the objects' metadata. Together with `managed_fields=False`, this
-                needs about a quarter of the memory.
+            metadata_only: If True, request only the objects' metadata. Together with `managed_fields=False`, this needs
+                about a quarter of the memory. Any other field of a `model` then always has its default, which logs one
+                warning, except for a client's class such as `V1Pod`.
             managed_fields: If False, drop `metadata.managedFields`, which makes up a third of many objects.
             optional: If True, the resource need not be installed. While it is missing, the informer is synced and
-                empty, and `health.installed` is False. The cache fills once the resource is installed.
+                empty, and `health.installed` is False. The cache fills once the resource is installed. If the resource
+                disappears while objects are cached, as it can during a control plane upgrade, the informer keeps them
+                and reports `failing`. It drops them after ten minutes, or as soon as it sees that the CRD is gone,
+                which needs `get` on `customresourcedefinitions` and `apiservices`. If only other API versions are
+                served, a new informer is empty but incomplete, and a running one keeps its objects.
 
         Returns:
             The running informer.

@@ -277,7 +277,8 @@ class SharedInformer[T]:
             name: The name to pass to `Lister.by_index`.
             values: A function that returns the strings under which to index an object, or None or `[]` to leave the
                 object out. It runs in the informer's thread, so it must not block. If it raises or returns anything
-                else, the error is logged and the object is left out.
+                else, the error is logged, the object is left out, and reads of this index with `require_complete=True`
+                raise.
 
         Returns:
             The index, which can be read as `index["value"]`.
@@ -309,13 +310,16 @@ class SharedInformer[T]:
         is checked, so if your decorator supplies an argument, pass `lambda obj: decorated(obj)`.
 
         Args:
-            on_add: Called with an object that is new, or that has recovered from quarantine.
+            on_add: Called with an object that is new, or that has recovered from quarantine. After a recovery, the
+                object replaces any state that the handler saw before the quarantine.
             on_update: Called with the old and the new state. In a resync, both are the same object.
             on_delete: Called with the last known state of an object that was deleted or no longer matches the
-                selectors.
+                selectors. For a quarantined object, it is called only if this handler saw a valid state, and with that
+                state.
             on_change: Called for every change, with an `Added`, `Updated`, `Removed` or `Quarantined`.
             on_quarantined: Called for an object that still exists but is invalid, with the state that was cached until
-                now (or None) and the quarantine entry.
+                now (or None) and the quarantine entry. It is called again if the object's problems, finalizers or
+                deletion timestamp change.
             name: The handler's name in log lines. The default is the name of its first callback.
 
         Returns:

@@ -1,4 +1,4 @@
-"""The blocking classes have the members of their asyncio twins, and each signature is repeated."""
+"""The blocking classes have the members of their asyncio twins, and repeat their signatures and documented arguments."""
 
 import inspect
 import re
@@ -30,6 +30,23 @@ ONE_SIDED = {
     "InformerFactory.__init__": {"on_unauthorized", "wrap", "on_failure"},
     "InformerFactory.stop": {"timeout"},
     "SharedInformer.add_handler": {"in_thread"},
+}
+
+# The arguments whose descriptions must differ between the twins, and why.
+DESCRIBED_DIFFERENTLY = {
+    "InformerFactory.__init__": {"options": "`on_unhealthy` runs in a thread"},
+    "InformerFactory.informer": {
+        "model": "there are no blocking controllers",
+        "decode": "there are no blocking writes",
+        "shard": "there are no blocking controllers, which watch owned objects",
+    },
+    "SharedInformer.add_index": {"values": "it runs in the informer's thread"},
+    "SharedInformer.wait_until": {
+        "predicate": "it runs in the calling thread",
+        "timeout": "it cannot interrupt a predicate that blocks",
+    },
+    "wait_for": {"condition": "it runs in the calling thread, and cannot be a coroutine function"},
+    "drain": {"on_progress": "it may block, and cannot be a coroutine function"},
 }
 
 
@@ -82,6 +99,29 @@ def test_blocking_signatures_match_asyncio(twin, function, different):
     one_sided = inspect.signature(twin).parameters.keys() ^ inspect.signature(function).parameters.keys()
     assert one_sided - {"client", "api_client"} == different
     assert not inspect.iscoroutinefunction(function)
+
+
+def descriptions(function, left_out):
+    """The description of each argument in a function's docstring, or for a constructor in that of its class."""
+    if function.__name__ == "__init__":
+        function = function.__globals__[function.__qualname__.partition(".")[0]]
+    section = inspect.getdoc(function).partition("\nArgs:\n")[2].partition("\n\n")[0]
+    entries = re.findall(r"^    \**(\w+): (.*(?:\n {5}.*)*)", section, re.MULTILINE)
+    return {name: " ".join(text.split()) for name, text in entries if name not in left_out}
+
+
+@pytest.mark.parametrize(("twin", "function", "different"), TWINS, ids=[row[1].__qualname__ for row in TWINS])
+def test_blocking_arguments_are_described_as_in_asyncio(twin, function, different):
+    """When a function exists in both the blocking and the asyncio API, the two should describe each shared argument in
+    the same words, unless it is listed in DESCRIBED_DIFFERENTLY.
+    """
+    left_out = {"self", "client", "api_client", *different}
+    original = descriptions(twin, left_out)
+    repeated = descriptions(function, left_out)
+    assert original.keys() == repeated.keys() == inspect.signature(function).parameters.keys() - left_out
+    for name in DESCRIBED_DIFFERENTLY.get(function.__qualname__, ()):
+        assert repeated.pop(name) != original.pop(name)
+    assert repeated == original
 
 
 @pytest.mark.parametrize("member", PROPERTIES)
