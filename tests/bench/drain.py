@@ -14,12 +14,14 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 from attrs import frozen
 
 import eviction
 import informer
+from informer.resources import PODS
 from informer.testing.eviction import BUDGETS
 from tests import controlplane
 from tests.bench.report import put_into, table
@@ -28,6 +30,8 @@ from tests.real.draining import Pool, record
 
 READY_AFTER = 2
 WAITING_SECONDS = 60
+BLOCK_SECONDS = (40.5, 41.5, 42.5, 43.5, 44.5)
+"""One for each run. kubectl retries every 5 s, so the blocks end at even distances within one such interval."""
 
 Drain = Callable[[Cluster, list[str]], Awaitable[int]]
 """Drains the nodes, and returns how many evictions the server has refused."""
@@ -35,6 +39,8 @@ Drain = Callable[[Cluster, list[str]], Awaitable[int]]
 
 @frozen
 class Scene:
+    """One drain. Scenes with the same name are runs of one row, which shows their medians."""
+
     name: str
     nodes: int
     pods: int
@@ -52,7 +58,7 @@ SCENES = [
     Scene("1 node, 6 pods, `maxUnavailable: 1`", 1, 6, 1),
     Scene("6 nodes, 12 pods, `maxUnavailable: 1`", 6, 12, 1),
     Scene("1 node, 110 pods, no PDB", 1, 110),
-    Scene("10 pods, counted from the end of a 42 s block by their PDB", 1, 10, 0, 42),
+    *(Scene("First eviction after a blocking PDB opens, median of 5 runs", 1, 10, 0, one) for one in BLOCK_SECONDS),
     Scene("3 virtual machines that migrate in 3 s when evicted", 1, 3, migration_seconds=3),
 ]
 
@@ -98,23 +104,38 @@ async def _set(cluster: Cluster, scene: Scene, stack: AsyncExitStack) -> tuple[P
 async def _timed(pool: Pool, nodes: list[str], scene: Scene, drain: Drain) -> dict[str, Any]:
     began, draining = time.monotonic(), asyncio.ensure_future(drain(pool.cluster, nodes))
     if scene.closed_seconds:
+        first_eviction = asyncio.ensure_future(_first_eviction(pool))
         await asyncio.sleep(scene.closed_seconds)
         began = time.monotonic()
         await pool.allow("web", scene.pods)
-    refused = await draining
-    seconds = time.monotonic() - began
+        seconds = await first_eviction - began
+        refused = await draining
+    else:
+        refused = await draining
+        seconds = time.monotonic() - began
     assert not await pool.pods(*nodes)
-    return {"seconds": round(seconds, 2), "refused": refused, "load": round(os.getloadavg()[0], 1)}
+    return {"seconds": round(seconds, 3), "refused": refused, "load": round(os.getloadavg()[0], 1)}
+
+
+async def _first_eviction(pool: Pool) -> float:
+    """Return the monotonic time at which a plain watch first shows a terminating pod, whoever has evicted it."""
+    path = f"{PODS.path(pool.namespace)}?watch=true"
+    watch = await pool.cluster.client.call_api(path, "GET", auth_settings=["BearerToken"], _preload_content=False)
+    async with watch:
+        async for line in watch.content:
+            if "deletionTimestamp" in json.loads(line)["object"]["metadata"]:
+                return time.monotonic()
+    raise AssertionError("the watch ended before any pod was evicted")
 
 
 async def scenes(cluster: Cluster) -> list[dict[str, Any]]:
     """Play each scene with both commands. Those with a budget mostly wait, so they share their minute."""
-    rows = {scene: {"scene": scene.name, "limit": scene.limit} for scene in SCENES}
+    rows: dict[str, dict[str, Any]] = {scene.name: {"scene": scene.name, "limit": scene.limit} for scene in SCENES}
     waiting = [scene for scene in SCENES if scene.max_unavailable is not None]
     for group in (waiting, *([scene] for scene in SCENES if scene not in waiting)):
         for drain in (kubectl, ours):
             for scene, figures in zip(group, await play(cluster, group, drain), strict=True):
-                rows[scene][drain.__name__] = figures
+                rows[scene.name].setdefault(drain.__name__, []).append(figures)
                 print(scene.name, drain.__name__, figures, flush=True)
     return list(rows.values())
 
@@ -188,7 +209,7 @@ async def measure(kubeconfig: Path, part: str, nodes: int) -> dict[str, Any]:
     async with cluster_of(kubeconfig, core=True, package="kubernetes_asyncio") as cluster:
         versions = json.loads(await cluster.kubectl("version", "-o", "json"))
         about = "Kubernetes {serverVersion[gitVersion]}, kubectl {clientVersion[gitVersion]}".format(**versions)
-        machine = f"One run; kube-informer {informer.__version__}, {about}, {time.strftime('%Y-%m-%d')}."
+        machine = f"One run unless stated; kube-informer {informer.__version__}, {about}, {time.strftime('%Y-%m-%d')}."
         if part == "fleet":
             return {"machine": machine, **await fleet(cluster, nodes)}
         return {"machine": machine, "rows": await scenes(cluster)}
@@ -199,9 +220,11 @@ def comparison(scenes: dict[str, Any]) -> str:
     heads = ["", "`drain`, s", "kubectl, s", "PDB's minimum, s", "Rejected evictions, `drain` / kubectl"]
     lines = []
     for row in scenes["rows"]:
-        we, theirs = row["ours"], row["kubectl"]
-        seconds = [f"{we['seconds']:.1f}", f"{theirs['seconds']:.1f}", f"{row['limit'] or ''}"]
-        lines.append([row["scene"], *seconds, f"{we['refused']} / {theirs['refused']}"])
+        commands = (row["ours"], row["kubectl"])
+        seconds = [median(run["seconds"] for run in runs) for runs in commands]
+        refused = " / ".join(str(median(run["refused"] for run in runs)) for runs in commands)
+        times = [f"{one:.3f}" if one < 1 else f"{one:.1f}" for one in seconds]
+        lines.append([row["scene"], *times, f"{row['limit'] or ''}", refused])
     return table(heads, lines, scenes["machine"])
 
 
