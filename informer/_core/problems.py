@@ -84,17 +84,15 @@ def _path(parts: Iterable[str | int]) -> Path:
     path = tuple(parts)
     if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
-    return masked_path(path)
+    return tuple(map(masked_step, path))
 
 
-def masked_path(path: Path) -> Path:
-    """Return a path in which `MASK` replaces each key that may not be quoted, such as a URL.
+def masked_step(step: str | int) -> str | int:
+    """Return a step of a path, or `MASK` if it is a key that may not be quoted, such as a URL.
 
     A key that is too long to be shown is not examined, because a hundred problems can share one that fills the object.
     """
-    return tuple(
-        part if isinstance(part, int) or (len(part) <= _REASON_LIMIT and may_quote_key(part)) else MASK for part in path
-    )
+    return step if isinstance(step, int) or (len(step) <= _REASON_LIMIT and may_quote_key(step)) else MASK
 
 
 def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:

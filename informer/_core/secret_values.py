@@ -8,7 +8,7 @@ from typing import Any
 
 from informer._core.constant_reasons import is_constant
 from informer._core.masking import MIN_CHARACTERS, spellings_of, steps_to_spell
-from informer._core.problems import QUOTES_A_SECRET, SECRET_REASON, Path, Problem, as_secret, concealed, masked_path
+from informer._core.problems import QUOTES_A_SECRET, SECRET_REASON, Path, Problem, as_secret, concealed, masked_step
 from informer._core.quoting import MASK
 from informer._core.search_budget import Budget, OverBudgetError
 
@@ -29,11 +29,12 @@ def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, A
         secrets: The path and the JSON value of each secret field of that object.
     """
     steps = {step for problem in problems for step in problem.path}
+    masked = cache(masked_step)  # many secrets share their parents
     paths = set()
     values = []
     for path, value in secrets:
-        if path and (isinstance(path[-1], str) or path[-1] in steps):  # Most items of a long list have no problem.
-            paths.add(masked_path(path))
+        if path and steps.issuperset(map(masked, reversed(path))):  # Most items of a long list have no problem.
+            paths.add(tuple(map(masked, path)))
         values.append(value)
     search = None
     with suppress(OverBudgetError):

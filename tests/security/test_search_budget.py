@@ -207,3 +207,13 @@ def test_only_the_beginning_of_a_long_reason_is_searched(monkeypatch):
 def test_password_that_extends_past_the_searched_beginning_is_masked(reason, masked):
     """When a password ends far beyond the part of a reason that is searched, it should show none of it."""
     assert Problem((), "", reason.format("hunter " * 2000)).reason == masked
+
+
+def test_key_above_many_secrets_is_examined_once(monkeypatch):
+    """When thousands of declared secrets lie below one key, it should not examine that key for each of them."""
+    examined = []
+    problem = Problem(("spec", "users", 7, "pin"), "1234", "is too short")
+    monkeypatch.setattr("informer._core.problems.may_quote_key", lambda key: examined.append(key) or True)
+    (concealed,) = without_secrets([problem], [(("spec", "users", n, "pin"), 1234) for n in range(5000)])
+    assert concealed.value == "***"
+    assert 0 < examined.count("users") < 5
