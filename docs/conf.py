@@ -15,10 +15,23 @@ author = "The kube-informer authors"
 copyright = author  # noqa: A001 - Sphinx asks for this name
 release = metadata.version("kube-informer")
 
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_copybutton", "site_pages", "api_details", "api_links"]
-myst_enable_extensions = ["alert", "colon_fence", "deflist"]  # "alert" renders GitHub's `> [!WARNING]` as a box
+extensions = [
+    "myst_parser",
+    "sphinx.ext.autodoc",
+    "sphinx_copybutton",
+    "site_pages",
+    "api_details",
+    "api_links",
+]
+myst_enable_extensions = [
+    "alert",
+    "colon_fence",
+    "deflist",
+]  # "alert" renders GitHub's `> [!WARNING]` as a box
 myst_heading_anchors = 4
-source_suffix = dict.fromkeys([".md", ".py", ".crd.yaml", ".objects.yaml"], "markdown")  # each example becomes a page
+source_suffix = dict.fromkeys(
+    [".md", ".py", ".crd.yaml", ".objects.yaml"], "markdown"
+)  # each example becomes a page
 include_patterns = ["**.md", "examples/*"]
 exclude_patterns = ["_build"]
 default_role = "code"  # docstrings write `name`, as Markdown does
@@ -33,20 +46,28 @@ maximum_signature_line_length = 80
 autodoc_member_order = "bysource"
 autodoc_typehints = "signature"
 autodoc_class_signature = "mixed"
-autodoc_type_aliases = {"Body": "Body"}  # written out, this would be a union of private protocols
 toc_object_entries_show_parents = "hide"
 
 nitpicky = True
 suppress_warnings = ["ref.python"]  # CallsApi is public in both packages
 # Names of the standard library and of other projects: linking them would need their inventories, hence the network.
 nitpick_ignore_regex = [
-    (r"py:.*", r"(asyncio|builtins|collections|contextlib|datetime|decimal|enum|logging|os|pathlib|types|typing)\..*"),
-    (r"py:.*", r"(aiohttp|attrs|attr|kubernetes_asyncio|msgspec|prometheus_client)\..*"),
+    (
+        r"py:.*",
+        r"(asyncio|builtins|collections|contextlib|datetime|decimal|enum|logging|os|pathlib|types|typing)\..*",
+    ),
+    (
+        r"py:.*",
+        r"(aiohttp|attrs|attr|kubernetes_asyncio|msgspec|prometheus_client)\..*",
+    ),
     (
         r"py:class",
         r"(AbstractAsyncContextManager|Any|Self|ApiClient|CollectorRegistry|TracebackType|Path|datetime|timedelta|optional)",
     ),
-    (r"py:class", r"(.*\.)?(T|T_co|K|M|Json|Key|State|Reason|Verdict|Body|Default)"),
+    (
+        r"py:class",
+        r"(.*\.)?(T|T_co|K|M|Json|Key|State|Reason|Verdict|Body|Default|Requirement)",
+    ),
     (r"py:obj", r".*\.T_co"),
     (r"py:exc", r"[A-Z]\w*"),
 ]

@@ -37,16 +37,22 @@ def test_tracebacks_show_the_public_name_of_an_exception():
         assert pickle.loads(pickle.dumps(error)) is error
 
 
-def test_type_hints_of_generic_classes_can_be_evaluated():
-    """When a tool calls `get_type_hints` on a public generic class or its methods, it should resolve every name.
+def annotated_parts(value):
+    """Yield a public function, or a class with its constructor, its special methods and its public members."""
+    if inspect.isroutine(value) or inspect.isclass(value):
+        yield value
+    for name in dir(value) if inspect.isclass(value) else ():
+        member = inspect.getattr_static(value, name, None)
+        for attribute in ("fget", "func", "__func__"):  # of a property, a cached property and a class method
+            member = getattr(member, attribute, member)
+        if inspect.isfunction(member) and (name.endswith("__") or not name.startswith("_")):
+            yield from (member, *typing.get_overloads(member))
 
-    With `from __future__ import annotations`, a method's annotations cannot see the type parameters of its class.
-    """
-    classes = [one for _, one, _ in reference() if isinstance(one, type) and getattr(one, "__parameters__", ())]
-    assert len(classes) > 10
-    for cls in classes:
-        typing.get_type_hints(cls)
-        for name, member in vars(cls).items():
-            function = member.fget if isinstance(member, property) else member
-            if inspect.isfunction(function) and (name == "__init__" or not name.startswith("_")):
-                typing.get_type_hints(function)
+
+def test_type_hints_of_every_public_name_can_be_evaluated():
+    """When a tool calls `get_type_hints` on a public function, class or member, it should resolve every name."""
+    parts = [part for _, value, _ in reference() for part in annotated_parts(value)]
+    assert len(parts) > 500
+    for part in parts:
+        hints = typing.get_type_hints(part)
+        assert not re.search("ForwardRef|lazy_import", repr(hints)), part

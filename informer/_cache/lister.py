@@ -27,7 +27,7 @@ from informer._core.selectors import compile_label_selector, optional_selector
 from informer._listerwatcher.protocol import Item
 from informer._models.label_selector import LabelSelector
 
-NO_DEFAULT: Any = object()
+NO_DEFAULT = sentinel("NO_DEFAULT")
 
 
 class Lister[T]:

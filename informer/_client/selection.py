@@ -5,12 +5,11 @@ An object is only dropped if it certainly does not match. Field selectors on any
 namespace are left to the server, because their meaning depends on the resource.
 """
 
-import enum
 import logging
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -31,13 +30,8 @@ _KEY_TERM = re.compile(r"metadata\.name(space)?[!=]")
 _OPENING = re.compile(rb'\{(?:"apiVersion":"[^"\\]*",)?"kind":"[^"\\]*"|\{"apiVersion":"[^"\\]*","[a-j][^"\\]*":')
 
 
-class Undecided(enum.Enum):
-    """The result for an object that lacks a required label which no object has carried so far. See `LabelFilter`."""
-
-    UNDECIDED = enum.auto()
-
-
-UNDECIDED: Final = Undecided.UNDECIDED
+UNDECIDED = sentinel("UNDECIDED")
+"""The result for an object that lacks a required label which no object has carried so far. See `LabelFilter`."""
 
 
 class Selection:
@@ -105,7 +99,7 @@ class Selection:
                 self.labels.take_as_query()
             filter_item(item)
 
-    def filter_event(self, event: Event[KubeObject]) -> Event[KubeObject] | Undecided | None:
+    def filter_event(self, event: Event[KubeObject]) -> Event[KubeObject] | UNDECIDED | None:
         """Return the event that a server which applied the selectors would have sent, or None for no event.
 
         An object whose labels do not match becomes a `Deleted`. The result is `UNDECIDED` if the object lacks a

@@ -7,8 +7,6 @@ field names with `bytes.find` would take 7 µs and would not detect invalid JSON
 A `Projection` only reports whether all fields are valid. If they may not be, the slower `find` locates the values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any

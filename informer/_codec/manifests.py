@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from attrs import define
 
-from informer._codec import kube_yaml
+lazy from informer._codec import kube_yaml
 
 _GO_WRITES_EXPONENT_FROM: Final = 1e21
 

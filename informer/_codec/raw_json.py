@@ -7,8 +7,6 @@ This module also works around two properties of msgspec. It does not validate UT
 it rejects a whole response if one item has `NaN`, a lone surrogate or too deep nesting.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence
@@ -253,7 +251,7 @@ def excerpt(data: bytes | bytearray | memoryview, limit: int = 80) -> str:
     return shown if len(data) <= limit else f"{shown}…"
 
 
-_UNREADABLE = object()
+_UNREADABLE = sentinel("_UNREADABLE")
 _LONG_WAIT = 10**9
 
 

@@ -203,7 +203,6 @@ def _warn_if_not_exported(registry: CollectorRegistry) -> None:
     """
     if not os.environ.get("PROMETHEUS_MULTIPROC_DIR"):
         return
-
     if registry is prometheus_client.REGISTRY and registry not in served_registries:
         _log.warning(
             "PROMETHEUS_MULTIPROC_DIR is set, but multiprocess mode does not export the metrics of informers or the"

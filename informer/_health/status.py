@@ -64,6 +64,9 @@ class Health:
     namespaces: Mapping[str, Health] = field(factory=dict, kw_only=True, eq=False, repr=False)
 
 
+# attrs leaves a forward reference here, which `typing.get_type_hints` cannot resolve.
+Health.__init__.__annotations__["namespaces"] = Mapping[str, Health]
+
 REMOVED = Health("stopped", False, False, 0, 0.0, None, None, 0)
 """The health of an informer that was removed from its factory."""
 

@@ -32,7 +32,7 @@ _log = logging.getLogger("informer.api")
 
 _LIST_SHAPE = "{'items': [...], 'metadata': {'resourceVersion': ...}}"
 _EVENT_SHAPE = "{'type': 'ADDED', 'object': {...}}"
-_END = object()
+_END = sentinel("_END")
 _MAX_REASON_LENGTH = 400
 
 

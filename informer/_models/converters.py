@@ -23,7 +23,7 @@ from informer._core.problems import Path
 from informer._models.expected import LazyProblem
 from informer._models.shapes import Shape
 
-_RAISED = object()
+_RAISED = sentinel("_RAISED")
 
 
 @define(eq=False)

@@ -33,7 +33,7 @@ from informer._models.list_items import pair_with_stored
 from informer._models.position import Position, has_class_of, is_comparable, key_in, undeclared, with_stored_map_keys
 from informer._models.undeclared_fields import continued_items, reject_replaced_items
 
-UNKNOWN: Any = object()
+UNKNOWN = sentinel("UNKNOWN")
 """Takes the place of a `stored` value that is not known, whereas None means that the server has no value."""
 
 _TIMESTAMP = re.compile(

@@ -11,8 +11,6 @@ objects therefore stay as they are until a write fails or a typed client cannot 
 See "Specifying a structural schema" in the Kubernetes documentation.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -29,9 +27,9 @@ from informer._core.objects import KubeObject
 from informer._core.problems import JSON_TYPES, MAX_PROBLEMS, JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
 from informer._core.structural_schema import EMBEDDED, INT_OR_STRING, OBJECT_MEMBERS, PRESERVE, Schema
-from informer.checks._pruning import Layout, prune_and_default
-from informer.checks._schema_rules import Compiler, Rules, Violation, require_shapes, violations
 from informer.checks._work_limit import Work, WorkLimitError
+lazy from informer.checks._pruning import Layout, prune_and_default
+lazy from informer.checks._schema_rules import Compiler, Rules, Violation, require_shapes, violations
 
 _MEMBERS = ("items", "additionalProperties")
 _TOO_MUCH_WORK = constant("too large or complex for checks.schema; shorten its longest lists and strings")
@@ -43,8 +41,9 @@ type _PasswordPlaces = Literal[True] | Mapping[str | None, _PasswordPlaces]
 class _Version(NamedTuple):
     """The compiled schema of one version of a CRD."""
 
-    layout: Layout
-    rules: Rules
+    # Without the quotes, NamedTuple would import these at once, although most programs have no such check.
+    layout: "Layout"  # noqa: UP037
+    rules: "Rules"  # noqa: UP037
     passwords: _PasswordPlaces
 
     def problems(self, obj: dict[str, Any], stored_values: fields.Values) -> Iterator[Problem]:

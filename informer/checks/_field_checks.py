@@ -1,7 +1,5 @@
 """The built-in checks, each of which validates the JSON of one field."""
 
-from __future__ import annotations
-
 __lazy_modules__ = ["difflib"]  # only a mistake needs it
 
 import json

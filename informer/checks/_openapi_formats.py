@@ -1,7 +1,5 @@
 """Validates the `format` keyword of a CRD's schema as the API server's strfmt does, which differs from JSON Schema."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Mapping

@@ -8,8 +8,6 @@
 `$ref` and `uniqueItems` are absent because the API server rejects them in a CRD.
 """
 
-from __future__ import annotations
-
 __lazy_modules__ = ["informer.checks._patterns"]  # it is slow to import, and few programs need it
 
 import json

@@ -5,8 +5,6 @@ or be compared with 30 branches of `anyOf`. The work is counted instead of timed
 machine and in every run.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Any, Final
 

@@ -33,34 +33,6 @@ lazy from informer._client import generated_package
 type ApiClient = generated_package.client.ApiClient
 
 
-@frozen
-class SubresourceCall:
-    """The argument of a `SubresourceHandler`: one request to a subresource such as `pods/eviction`.
-
-    Attributes:
-        server: The server that received the request. Use it to read and change objects.
-        resource: The resource of the parent object.
-        namespace: The parent object's namespace, or an empty string if it is cluster-scoped.
-        name: The parent object's name.
-        body: The decoded JSON body, or None if the request has no body.
-        request: The whole request, including its query parameters and headers.
-    """
-
-    server: FakeApiServer
-    resource: Resource
-    namespace: str
-    name: str
-    body: Any
-    request: RecordedRequest
-
-
-type SubresourceHandler = Callable[[SubresourceCall], Awaitable[tuple[int, Any]]]
-"""An async function that handles a `SubresourceCall`.
-
-It returns the HTTP status code and the response body, or raises `StatusError` to reject the request.
-"""
-
-
 class FakeApiServer(FakeCluster):
     """An in-process Kubernetes API server for tests. It has no etcd, no controllers and no admission plugins.
 
@@ -473,3 +445,32 @@ class FakeApiServer(FakeCluster):
 
     def _open(self, resource: Resource | None) -> list[OpenWatch]:
         return [one for one in self._watches.open if resource is None or one.request._asks_for(resource)]
+
+
+# This follows the server, because attrs resolves the names in the annotations of `__init__` when it builds the class.
+@frozen
+class SubresourceCall:
+    """The argument of a `SubresourceHandler`: one request to a subresource such as `pods/eviction`.
+
+    Attributes:
+        server: The server that received the request. Use it to read and change objects.
+        resource: The resource of the parent object.
+        namespace: The parent object's namespace, or an empty string if it is cluster-scoped.
+        name: The parent object's name.
+        body: The decoded JSON body, or None if the request has no body.
+        request: The whole request, including its query parameters and headers.
+    """
+
+    server: FakeApiServer
+    resource: Resource
+    namespace: str
+    name: str
+    body: Any
+    request: RecordedRequest
+
+
+type SubresourceHandler = Callable[[SubresourceCall], Awaitable[tuple[int, Any]]]
+"""An async function that handles a `SubresourceCall`.
+
+It returns the HTTP status code and the response body, or raises `StatusError` to reject the request.
+"""

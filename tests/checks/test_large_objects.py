@@ -1,7 +1,5 @@
 """What the built-in checks do with a large object. The tests count work, and never time."""
 
-from __future__ import annotations
-
 import json
 from difflib import SequenceMatcher
 from itertools import islice

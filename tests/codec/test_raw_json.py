@@ -1,7 +1,5 @@
 """`informer._codec.raw_json`: bytes to items, without decoding them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

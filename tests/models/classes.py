@@ -1,6 +1,6 @@
 """Generates classes with what people use in each library, and objects for them."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 import base64
 import dataclasses

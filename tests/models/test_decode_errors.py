@@ -1,6 +1,6 @@
 """How an exception from a `decode=` function becomes problems with field paths."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 import json
 from typing import Any

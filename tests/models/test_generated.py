@@ -1,6 +1,6 @@
 """Random classes and objects: every valid value is read, and a corrupted field is reported."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 import copy
 import enum

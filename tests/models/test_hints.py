@@ -1,6 +1,6 @@
 """Less common type hints, converters and constructors: what each accepts, and how its problems are described."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 import base64
 import collections

@@ -1,6 +1,6 @@
 """Writes of a class whose converters or validators reorder a list, or change the JSON type of a value."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 from typing import Annotated, Any
 

@@ -1,6 +1,6 @@
 """Keys that a model spells differently from the objects: other styles are read, and typos are named."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 import logging
 from typing import Any, Literal

@@ -1,6 +1,6 @@
 """`Duration`, `Quantity` and `Metadata` as values."""
 
-from __future__ import annotations
+from __future__ import annotations  # as in the modules of many users
 
 import copy
 import json

@@ -1,6 +1,5 @@
 """Decide how long a drain waits for the volumes of an empty node, and whether it may then leave them attached."""
 
-import enum
 import math
 from datetime import timedelta
 from typing import Final
@@ -12,17 +11,8 @@ from eviction._drains.decide.options import limit_seconds
 STALLED_SECONDS: Final = 120.0
 """Without a deadline or a `volume_timeout`, an empty node fails if none of its volumes has detached for this long."""
 
-
-class Omitted(enum.Enum):
-    """The default of `volume_timeout`. It cannot be None, which means "no limit"."""
-
-    OMITTED = enum.auto()
-
-    def __repr__(self) -> str:
-        return "<omitted>"
-
-
-OMITTED: Final = Omitted.OMITTED
+OMITTED = sentinel("OMITTED", repr="<omitted>")
+"""The default of `volume_timeout`. It cannot be None, which means "no limit"."""
 
 
 @frozen
@@ -38,7 +28,7 @@ class VolumeWait:
     accepts_attached: bool
 
     @classmethod
-    def from_argument(cls, volume_timeout: float | timedelta | Omitted | None, *, strict: bool) -> VolumeWait:
+    def from_argument(cls, volume_timeout: float | timedelta | OMITTED | None, *, strict: bool) -> VolumeWait:
         """Validate a `volume_timeout`."""
         if volume_timeout is OMITTED:
             return cls(None, accepts_attached=False)

@@ -18,6 +18,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 
 from informer._client.connection.errors import ConfigError
 from informer._core.arguments import wrong_type
+
+# These modules load aiohttp, which `import informer` must not pay for.
 lazy from informer._client.connection.client import ConnectedClient
 lazy from informer._client.connection.in_memory import find_context_in
 lazy from informer._client.connection.kubeconfig import KubeContext, find_context

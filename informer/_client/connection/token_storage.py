@@ -12,14 +12,12 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
+lazy import fcntl  # not on Windows
 
 lazy import yaml
 
 from informer._client.connection.kubeconfig import TEXT_KEYS, User
 from informer._codec import kube_yaml
-
-if sys.platform != "win32":
-    import fcntl
 
 _RENEWAL_SECONDS = 70.0
 """How long to wait for another client's renewal."""

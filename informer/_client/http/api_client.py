@@ -20,8 +20,8 @@ lazy import aiohttp
 from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
 from informer._client.http.credentials import NoFreshTokenError, fresh_token
-from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 from informer._client.http.transport import SESSION_CLOSED, CallsApi, Request, Transport, without_user
+lazy from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 lazy from informer._client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)

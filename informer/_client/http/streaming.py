@@ -91,11 +91,9 @@ async def _read_some(response: Any) -> bytes:
     A failure is ignored, as the status code is enough.
     """
     body = bytearray()
-    try:
+    with suppress(TimeoutError, OSError, aiohttp.ClientError, AnswerTooLargeError):
         async with asyncio.timeout(timeouts.ERROR_BODY):
             await LimitedBody(response, ERROR_BYTES).read_into(body)
-    except TimeoutError, OSError, aiohttp.ClientError, AnswerTooLargeError:
-        pass
     return bytes(body)
 
 

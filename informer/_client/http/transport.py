@@ -15,8 +15,8 @@ from attrs import frozen
 lazy import aiohttp
 
 from informer._client.http import redirects
-from informer._client.http.server_warnings import log_warnings
 from informer._core import logs
+lazy from informer._client.http.server_warnings import log_warnings
 lazy from informer._client.http.tracebacks import without_credentials
 
 type Timeout = aiohttp.ClientTimeout | float | None  # As an alias, it is not evaluated when attrs builds `Request`.
