@@ -64,6 +64,8 @@ class Context:
       finalizer whose object still exists. An object that a finalizer creates during a foreground deletion gets its
       reference once that cannot interrupt the cleanup. Until then, its owner lists it in an annotation
       `kube-informer/dependents-…`. If the server no longer serves its kind by then, it gets no reference.
+    - An owner reference has no namespace, so an owner in another namespace than the object either raises ValueError or
+      counts as deleted.
     - A name with a slash raises ValueError, and a name that is not a string raises TypeError.
     - A call may send dry runs, to read an object or to explain an error. Admission webhooks and audit logs see them.
 
@@ -617,7 +619,8 @@ class Context:
                 - True always sets the fields.
             shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute
                 fields to one object. No owner reference is added. To remove this reconcile's fields again, apply a body
-                that has only a name. Such an apply never creates the object. If you switch an existing object to
+                that has only a name. Such an apply never creates the object. If several reconciled objects apply the
+                same value, such as a common label, each of them can change it. If you switch an existing object to
                 `shared=True`, the fields that you applied before still belong to the operator's main field manager.
                 Once every reconciled object has applied its own fields, release the old ones by applying a body that
                 has only a name, with `owned=False` instead of `shared=True`.

@@ -436,6 +436,7 @@ class Manager:
             fight_backoff: Whether to back off and warn if reconciles keep repeating a write that another client
                 undoes, or keep creating objects from the same body. Pass False if such repetitions are intended. A
                 real write fight, or a function that always creates, can then run 20 times a second for each object.
+                A reverted patch of a Secret's `stringData` is not detected, so patch `data`.
 
         Returns:
             The `Controller`, to which you can add more triggers and a finalizer.
@@ -543,7 +544,8 @@ class Manager:
         as any controller can start without that cache. The task is cancelled before the Lease is released, and when
         the Lease is lost. If it raises, the error is logged and the task is restarted with exponential backoff, or
         after the `delay` of a `RetryError`. If it returns, it is not restarted. While it keeps failing, it counts in
-        `informer_failing_keys`, with the label `controller="task NAME"`.
+        `informer_failing_keys`, with the label `controller="task NAME"`, until it returns or one call has lasted for
+        five minutes.
 
         Args:
             function: A coroutine function without arguments.

@@ -55,6 +55,9 @@ class FakeApiServer(FakeCluster):
 
     A request's unknown fields are pruned or rejected as by a real server, but values are not validated against a
     schema. The fields of a custom resource are known only if its CustomResourceDefinition is stored in the server.
+    Those of built-in kinds come from the installed kubernetes-asyncio. With a release after 34, fields that Kubernetes
+    1.34 lacks are accepted too, and with a release before 34, built-in kinds accept every field. A stored unknown field
+    is pruned or rejected only if a request changes its value, or if an apply contains it.
 
     It also differs from Kubernetes 1.34 in these details:
 

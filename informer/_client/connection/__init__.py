@@ -62,6 +62,9 @@ async def connect(
     `as`, it gets no credentials, because it would act with the real user's permissions. With `readOnlyRootFilesystem`
     and inline certificates, it needs an `emptyDir` volume at `/tmp`.
 
+    The command line's `User-Agent` is `OpenAPI-Generator/kube-informer/python`, and so is a `Manager`'s, unless you
+    pass it `api=` or have read `manager.api` or `factory.api_client`.
+
     The client differs from kubectl in these ways:
 
     - There is no default server address, `server` must begin with `https://` or `http://`, and SOCKS proxies are not
