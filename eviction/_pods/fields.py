@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 from enum import Enum
+from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final
 
@@ -114,6 +115,7 @@ def identity(holder: Any) -> tuple[str, str, str]:
     )  # type: ignore[return-value]  # always three strings
 
 
+@cache  # The names are constants of this package, and each pod needs dozens of them.
 def _snake_case(name: str) -> str:
     return _CAMEL.sub("_", name).lower()
 
@@ -121,7 +123,7 @@ def _snake_case(name: str) -> str:
 def _step(holder: Any, name: str) -> Any:
     snake = _snake_case(name)
     # An informer's object is a Mapping too, but its attributes are tried first because they are already decoded.
-    if isinstance(holder, Mapping) and attribute(holder, "metadata") is None:
+    if type(holder) is dict or (isinstance(holder, Mapping) and attribute(holder, "metadata") is None):
         return holder.get(name, holder.get(snake))
     for spelling in (name, snake):
         if (value := attribute(holder, spelling)) is not None and not callable(value):
