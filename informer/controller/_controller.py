@@ -99,6 +99,7 @@ class Controller[M = KubeObject](Runner):
         self._deleted: dict[str, list[Any]] = {}
         self._on_quarantined: OnQuarantined | None = None
         self._reported_wrong_scope = False
+        self._stored_kind: str | None = None  # read only once, because that scans a whole object
         self._triggers.listen(
             informer,
             self._own_key,
@@ -467,23 +468,21 @@ class Controller[M = KubeObject](Runner):
         except AttributeError:
             raise needs_model(children) from None
         keys = []
-        kind = None
         for owner in references:
             found = self._find(make_key(namespace, owner.name))
             if found is None:
                 continue
-            if found.uid != owner.uid and kind is None:
-                kind = self._kind_of(found).lower()  # only once, because it scans the object
             # If the kind is unknown, the name decides, because a needless reconcile is harmless.
-            if found.uid == owner.uid or kind in {"", owner.kind.lower()}:
+            if found.uid == owner.uid or self._kind_of(found).lower() in {"", owner.kind.lower()}:
                 keys.append(found.key)
         return keys
 
     def _kind_of(self, obj: KubeObject | QuarantinedObject) -> str:
         """Return the kind of one of this controller's objects, or an empty string if only discovery could tell it."""
+        if self._stored_kind is None and isinstance(obj, KubeObject):
+            self._stored_kind = "" if is_partial(obj) else obj.get("kind", "")
         resource = self.informer.resource
-        kind = obj.get("kind") if isinstance(obj, KubeObject) and not is_partial(obj) else ""
-        return kind or resource.kind or built_in_kind(resource)
+        return self._stored_kind or resource.kind or built_in_kind(resource)
 
     def _has_lost_finalizer(self, old: object, new: object) -> bool:
         """Return whether an update has removed our finalizer before the deletion, as `kubectl replace` does."""

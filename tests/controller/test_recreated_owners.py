@@ -8,8 +8,7 @@ from unittest import mock
 
 import pytest
 
-from informer import Resource
-from informer.controller import Controller
+from informer import KubeObject, Resource
 from tests.controller.managing import Calls, managing, named
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, reference, website
 
@@ -47,14 +46,16 @@ async def test_dependent_of_a_predecessor_triggers_a_reconcile(server, resource,
 
 
 async def test_many_references_scan_the_owner_once(server):
-    """When one object has 3,000 references to predecessors, its event should cost one scan of the owner."""
+    """When several objects have 3,000 references to predecessors, their events should cost one scan of the owner."""
     owner = server.create(WEBSITES, website())
-    references = [reference(owner, uid=f"former-{number}") for number in range(3000)]
+    references = [reference(owner, uid=f"former-{number}") for number in range(1000)]
     calls = Calls()
     async with managing(server.api_client()) as manager:
         manager.controller(manager.factory.informer(WITHOUT_KIND), calls).owns(manager.factory.informer(CONFIG_MAPS))
         await asyncio.sleep(5)
-        with mock.patch.object(Controller, "_kind_of", autospec=True, side_effect=Controller._kind_of) as kind_of:
-            server.create(CONFIG_MAPS, named("shop/c", ownerReferences=references))
-            await asyncio.sleep(5)
-    assert (kind_of.call_count, calls) == (1, ["shop/a", "shop/a"])
+        with mock.patch.object(KubeObject, "get", autospec=True, side_effect=KubeObject.get) as get:
+            for name in "bcd":
+                server.create(CONFIG_MAPS, named(f"shop/{name}", ownerReferences=references))
+                await asyncio.sleep(5)
+    scans = [call.args[0].key for call in get.call_args_list if call.args[1] == "kind"]
+    assert (scans, calls) == (["shop/a"], ["shop/a"] * 4)
