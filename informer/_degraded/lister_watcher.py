@@ -404,7 +404,7 @@ class DegradedListerWatcher[T]:
         # A quarantined object is validated again even if it has not changed, because the verdict may depend on state
         # outside the object, such as a set of known-bad keys.
         value, problems = self._validator(item.object)
-        if not self._warned and not is_known_bad(problems):
+        if not self._warned and not (problems and is_known_bad(problems)):
             self._validator.misspelt.look_into(raw)
         if problems:
             return Withheld(key, item.uid, item.resource_version, self._record(item, problems))
