@@ -40,7 +40,8 @@ class InformerOptions:
         registry: The Prometheus registry to publish metrics on, or None for no metrics.
         relist_period: The number of seconds between periodic lists, with 10 % of jitter, or None for no periodic
             lists. Handlers receive only the differences. This is the only automatic way to recover from an event that
-            was silently lost.
+            was silently lost. If a relist fails, the informer keeps watching and repeats the relist later. No watch is
+            open during a list or its backoff, so lists that hang delay events.
         request_timeout: The number of seconds that the server may take for one page of a list, or for opening a
             watch. Raising it also raises the 60 s and 10 s of `initial_list` in proportion.
         watch_timeout: The server is asked to end each watch after a random time between this number of seconds and

@@ -32,6 +32,8 @@ class Duration(timedelta):
     Like every `timedelta`, it has a resolution of one microsecond, so `1500ns` is read as `1µs`. So is `1ns`, because a
     timeout of zero often means no limit.
 
+    If you change one item of a list of durations, the write can respell the others, so `60s` becomes `1m0s`.
+
     Raises:
         TypeError: The only argument is a string, or a number other than zero, which `timedelta` would take for days.
     """

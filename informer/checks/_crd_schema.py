@@ -85,7 +85,8 @@ class SchemaCheck:
     Attributes:
         versions: The names of the CRD's versions, with the storage version first.
         unjudged: Descriptions of the constraints that this check does not evaluate: CEL rules, and patterns and
-            formats that it does not support. An object without problems may still violate them.
+            formats that it does not support, such as a huge pattern or one with a Unicode class. An object without
+            problems may still violate them.
     """
 
     def __init__(self, crd: Mapping[str, Any]) -> None:

@@ -109,7 +109,8 @@ class FieldCheck:
         allow: Strings that are accepted regardless of the rule, such as `Never` for a duration.
         required: Whether the field must be present whenever its parent is.
         expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters.
-            If so, the log shows a short `kubectl patch` command for a string field instead of `kubectl edit`.
+            If so, the log shows a short `kubectl patch` command for a string field instead of `kubectl edit`. It
+            also declares that a name in this field is no password, so the log quotes a rejected name.
 
     Raises:
         ValueError: The path is malformed, or `expected_types` contains a name that is not a JSON type.

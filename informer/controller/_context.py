@@ -66,6 +66,7 @@ class Context:
       `kube-informer/dependents-…`. If the server no longer serves its kind by then, it gets no reference.
     - An owner reference has no namespace, so an owner in another namespace than the object either raises ValueError or
       counts as deleted.
+    - A lone Unicode surrogate is stored as `?`, and an apply gets a 400 for a map key of more than about 1,000 characters.
     - A name with a slash raises ValueError, and a name that is not a string raises TypeError.
     - A call may send dry runs, to read an object or to explain an error. Admission webhooks and audit logs see them.
 
@@ -587,6 +588,10 @@ class Context:
         - It goes to the object being reconciled or has only metadata, and would remove a field of such an apply by
           another controller. This check relies on memory, so after a restart one removal can come before the error.
           It does not compare the items of lists, except for finalizers.
+
+        If the body is an instance of the object being reconciled, or has the stored object's `uid`, no defaults are added,
+        and unchanged values keep the server's format: `60s` does not become `1m0s`. Such an apply raises ValueError if it
+        switches a union to another class while another field manager owns a field of the old class.
 
         If a cache shows an object without any field, the first shared apply can wait for a second. Otherwise the object
         could not be told from one that this apply has created, because the server records times to the second.
