@@ -49,7 +49,8 @@ class InformerOptions:
             silence.
         max_bad: A list with more invalid objects than this fails, and the cache stays as it was. None means no
             limit. The source must be a `DegradedListerWatcher`, as it is in a factory. If its quarantine has
-            `max_entries` too, the lower limit applies.
+            `max_entries` too, the lower limit applies. The objects of a failed list get the Event `Unreadable`, but no
+            call of `on_quarantined`. An open watch still quarantines each invalid object that it delivers.
         on_unhealthy: Called on the event loop with the `Health` when the server has not confirmed the cache for
             `unhealthy_after` seconds. It is called once per such outage, and may be a coroutine function. An informer
             with a list of namespaces calls it once for each affected namespace.

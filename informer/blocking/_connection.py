@@ -94,6 +94,11 @@ def connect(kubeconfig: str | os.PathLike[str] | None = None, context: str | Non
 
     The credentials are renewed while the connection is open. Close it with `close()` or a `with` block.
 
+    Under gevent, only one event loop can run at a time, so share one connection among all factories, waits and drains.
+    Your own code sees that loop as running, which breaks `asyncio.run` and Django's ORM; use gunicorn's `gthread`
+    workers for such an application. Code that computes for a long time delays the cache. Call
+    `gevent.monkey.patch_all()` with its defaults before any other import.
+
     Args:
         kubeconfig: The path of the only kubeconfig file to read. By default, the files in `KUBECONFIG` or else
             `~/.kube/config` are read. If neither they nor `context` select a context, a pod uses its service

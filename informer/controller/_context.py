@@ -54,6 +54,8 @@ class Context:
       pydantic class. Besides JSON values it may contain datetimes with a time zone, `Duration` and `Quantity`. Any other
       value without a JSON form raises a TypeError that names the field. So do a plain `timedelta`, NaN and a
       `Condition`.
+    - A new instance does not erase whole parts of an object. A default None for a top-level field such as `spec` is
+      omitted, and so is a default None or `[]` inside `metadata`, unless you have read that metadata from the object.
     - A write carries the uid of the object being reconciled, or of the cached object, so that it does not change a
       newer object with the same name. If the kind has no informer, or the cache already has the newer object, the
       write does change it.

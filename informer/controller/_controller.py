@@ -58,6 +58,10 @@ class Controller[M = KubeObject](Runner):
     deleted, or quarantined because it is invalid. Two reconciles of the same key never overlap. Reconciles only
     start once the informers and handlers that they may depend on have synced.
 
+    Urgent keys go to the front of the queue: an object's first cleanup, and the first reconcile after the `Deadline` of
+    a requeue has passed. Their retries get no priority. Every fifth reconcile goes to the other keys, so a new object
+    does not wait for the first cleanups of a mass deletion. It can still wait behind their retries.
+
     Attributes:
         informer: The informer whose objects are reconciled.
         name: The controller's name in logs and metrics.
@@ -155,7 +159,8 @@ class Controller[M = KubeObject](Runner):
         Args:
             informer: The informer of the other objects.
             keys: Maps one of the other objects to keys of this controller's objects: `namespace/name`, or `name` if
-                they are cluster-scoped. For an update, it is called with both the old and the new object.
+                they are cluster-scoped. For an update, it is called with both the old and the new object. If it
+                raises `NotFollowedError`, that counts as returning no keys.
             changed: If given, an update only counts if this function returns different values for the old and new
                 object. A resync, and the update that sets `deletionTimestamp`, always count.
 

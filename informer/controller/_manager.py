@@ -108,7 +108,9 @@ class Manager:
             name of its Lease. Keep it stable, because a renamed operator does not own the fields that it wrote
             before.
         leader_election: True to elect one leader among all replicas, or a `LeaderElector` with your own settings.
-            There is no default, because replicas that run with False would overwrite each other's changes.
+            There is no default, because replicas that run with False would overwrite each other's changes. With True,
+            the Lease is in the pod's namespace, or in `default` outside a cluster. It does not follow the kubeconfig's
+            namespace, because replicas with different kubeconfigs or of different releases must compete for one Lease.
         api: The `ApiClient` to use. By default, the manager opens one like `informer.connect()`, and sends its own
             requests through it once the program has read `manager.api` or `factory.api_client`.
         lazy_api: If True and no `api` is passed, the `ApiClient` is only created when `manager.api` or

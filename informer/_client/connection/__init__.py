@@ -62,8 +62,10 @@ async def connect(
     `as`, it gets no credentials, because it would act with the real user's permissions. With `readOnlyRootFilesystem`
     and inline certificates, it needs an `emptyDir` volume at `/tmp`.
 
-    The command line's `User-Agent` is `OpenAPI-Generator/kube-informer/python`, and so is a `Manager`'s, unless you
-    pass it `api=` or have read `manager.api` or `factory.api_client`.
+    `api.user_agent = "my-operator/1.0"` names your program in the audit log. It also makes `my-operator` the default
+    field manager of the client's own writes, including Leases and Events, but not of the objects that a reconcile's
+    `context` writes. The command line's `User-Agent` is `OpenAPI-Generator/kube-informer/python`, and so is a
+    `Manager`'s, unless you pass it `api=` or have read `manager.api` or `factory.api_client`.
 
     The client differs from kubectl in these ways:
 
