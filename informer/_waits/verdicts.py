@@ -20,8 +20,8 @@ from informer._core.objects import KubeObject, is_recreated
 from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.seconds import as_optional_seconds
-from informer._waits.observer import Absent, Observation, Observer
 from informer._waits.summary import summarize
+lazy from informer._waits.observer import Absent, Observation, Observer
 
 
 @overload

@@ -11,7 +11,7 @@ from eviction._drains.decide.options import limit_seconds
 STALLED_SECONDS: Final = 120.0
 """Without a deadline or a `volume_timeout`, an empty node fails if none of its volumes has detached for this long."""
 
-OMITTED = sentinel("OMITTED", repr="<omitted>")
+OMITTED = sentinel("OMITTED")  # With `repr=`, Pyright would not accept it in the signatures that users see.
 """The default of `volume_timeout`. It cannot be None, which means "no limit"."""
 
 
