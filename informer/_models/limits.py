@@ -47,7 +47,7 @@ class Limit(NamedTuple):
 
     Attributes:
         words: A phrase such as "at least 0".
-        has_choices: The phrase lists valid values, which must not be published for a secret field.
+        has_choices: The phrase lists valid values, if only in a pattern. They must not be published for a secret field.
         is_plain: The valid values are strings that need no escaping.
     """
 
@@ -61,7 +61,8 @@ class Limit(NamedTuple):
 
 
 def _limit(name: str, value: object) -> Limit:
-    return Limit(_WORDS[name].format(_text(value)))
+    text = _text(value)
+    return Limit(_WORDS[name].format(text), has_choices=name == "pattern" and "|" in text)
 
 
 def _text(value: object) -> str:

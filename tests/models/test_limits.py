@@ -263,6 +263,14 @@ def test_choices_of_a_secret_field_are_omitted(value):
     assert not [problem for problem in found if "sunflower" in problem.expected]
 
 
+@pytest.mark.parametrize(("pattern", "is_shown"), [("sunflower|daisy", False), ("[a-z]{12}", True)])
+def test_pattern_that_lists_a_secret_fields_values_is_omitted(pattern, is_shown):
+    """When the pattern of a secret field has alternatives, it should be treated like a list of options."""
+    in_pydantic = with_hint("pydantic", Annotated[str, pydantic.Field(pattern=pattern, repr=False)])
+    for model in (with_validator(str, v.matches_re(pattern), repr=False), in_pydantic):
+        assert (pattern in summarize_safely(problems(model, {"x": "tulip"}))) == is_shown
+
+
 async def test_choices_of_a_sensitive_resource_are_omitted(server):
     """When a Secret has a value that is not among the options, it should list none of them."""
     server.add_resource(SECRETS)
