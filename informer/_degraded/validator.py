@@ -8,6 +8,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
+from typing import Any
+
+from attrs import frozen
 
 from informer._codec.fields import Projection
 from informer._core.arguments import describe_argument
@@ -17,13 +20,28 @@ from informer._core.problems import MAX_PROBLEMS, MORE_PROBLEMS, KnownBadProblem
 from informer._degraded.identity import with_identity_of
 from informer._degraded.other_fields import without_other_fields
 from informer._models import decode_errors, secret_fields
-from informer._models.reader import Reader, UnfitError
+from informer._models.reader import LARGE_BYTES, TOO_MANY_OBJECTS, Reader, UnfitError, has_too_many_objects
 from informer.checks._crd_schema import SchemaCheck, without_passwords
 from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks, parsed
 from informer.checks._known_bad_keys import KnownBadKeys
 
 _DECODER = -1  # its position among the findings of the checks
 _WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
+
+
+@frozen
+class PrivateDecoder:
+    """A `decode` argument with which the library requests an informer for its own use, as a `Drainer` does.
+
+    The factory keeps that informer apart from the program's informer of the same objects, which decodes them differently.
+    The limit on nested objects does not apply, because a drain must be able to read every pod.
+    """
+
+    function: Callable[[KubeObject], Any]
+
+    def __call__(self, obj: KubeObject) -> Any:
+        """Decode one object."""
+        return self.function(obj)
 
 
 class Validator:
@@ -96,7 +114,12 @@ class Validator:
                 refusals[f"{_name(check)} refuses them"] += 1
             problems = self._without_secrets_of_model(problems, obj)
         value: object = obj
-        if (decode := self.decode) is not None:
+        decode = self.decode
+        if len(obj.raw) > LARGE_BYTES and _is_programs_decoder(decode) and has_too_many_objects(obj.raw):
+            refusals[f"decode={_name(decode)} refuses them"] += 1
+            harmless.append(Problem((), "", TOO_MANY_OBJECTS))
+            _merge(problems, harmless[-1:])
+        elif decode is not None:
             try:
                 value = with_identity_of(obj, decode(obj))
             except MemoryError:
@@ -144,10 +167,19 @@ class Validator:
 
     def _without_secrets_of_model(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the checks from quoting a field that the model declares secret."""
-        reader = getattr(self.decode, "__self__", self.decode)  # `decode` is a reader, or its method `read`
+        reader = _owner(self.decode)
         if isinstance(reader, Reader) and reader.secret_fields:
             return reader.secret_fields.hide(problems, obj.raw)
         return problems
+
+
+def _owner(decode: object) -> object:
+    """Return the object of a bound method, or else the function. A model's `decode` is a reader, or its method `read`."""
+    return getattr(decode, "__self__", decode)
+
+
+def _is_programs_decoder(decode: object) -> bool:
+    return decode is not None and not isinstance(_owner(decode), Reader | PrivateDecoder)
 
 
 def _quotes_no_other_field(check: Check, problem: Problem) -> bool:

@@ -22,6 +22,7 @@ from informer._core.seconds import as_optional_seconds
 from informer._core.selectors import field_terms, is_immutable_term, name_selector, optional_selector
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine
+from informer._degraded.validator import PrivateDecoder
 from informer._informers import waiting
 from informer._informers.model_informer import ModelInformer
 from informer._informers.options import InformerOptions, options_or_default
@@ -32,20 +33,6 @@ from informer._listerwatcher.shard import Shard, require_shard
 from informer._listerwatcher.source_info import inherit
 from informer._models.reader import Reader
 from informer.checks._field_checks import Check, as_checks, require_metadata_checks
-
-
-@frozen
-class PrivateDecoder:
-    """A `decode` argument with which the library requests an informer for its own use, as a `Drainer` does.
-
-    The factory keeps that informer apart from the program's informer of the same objects, which decodes them differently.
-    """
-
-    function: Callable[[KubeObject], Any]
-
-    def __call__(self, obj: KubeObject) -> Any:
-        """Decode one object."""
-        return self.function(obj)
 
 
 @frozen
@@ -349,10 +336,8 @@ class InformerFactory:
         field_selector = optional_selector("field_selector", field_selector)
         require_shard(shard)
         selection = _Selection(resource, _one_or_several(namespace), label_selector, field_selector, shard)
-        given_decode = decode  # Writes must be able to tell a `PrivateDecoder` from the program's own function.
         if isinstance(decode, PrivateDecoder):
             selection = evolve(selection, is_private=True)
-            decode = decode.function
         if model is not None and decode is not None:
             raise TypeError(
                 "pass model= or decode=, not both; use model= for a class that the library decodes,"
@@ -377,7 +362,7 @@ class InformerFactory:
         )
         informer = self._make(selection, reading)
         runtime = runtime_of(informer)
-        runtime.decode = given_decode
+        runtime.decode = decode
         runtime.keeps_managed_fields = managed_fields
         if selection.widened() != selection:
             runtime.unselected = partial(self._unselected, selection.widened(), reading)

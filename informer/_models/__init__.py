@@ -11,7 +11,8 @@ Once per model, when the informer is created:
 
 For each object, in `reader`:
 
-3. Try the generated `fast_path`, which decodes a valid object in one pass of msgspec.
+3. Refuse an object that would take too long (`collisions`, `work`). Then try the generated `fast_path`, which decodes a
+   valid object in one pass of msgspec.
 4. If that fails, let the shapes read the object value by value. They return the instance, or the first 101
    problems. On the way, `keys` learns how objects spell their keys, which keeps the fast path up to date.
    If a value has the right type, `limits` finds the declared bound or pattern that it violates.

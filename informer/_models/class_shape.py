@@ -17,7 +17,7 @@ from msgspec import Raw
 
 from informer._core.constant_reasons import is_declared_safe
 from informer._core.problems import MAX_PROBLEMS, JsonType, Path, Problem
-from informer._models import decode_errors, limits
+from informer._models import decode_errors, limits, work
 from informer._models.expected import MISSING, LazyProblem, object_problem
 from informer._models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
 from informer._models.keys import Field, KeyMatcher, by_folded_name
@@ -51,6 +51,8 @@ class ClassShape(Shape):
         if found is None:
             return None
         keys = self.matcher.match(found) if self.matcher else self._declared_keys
+        undeclared = max(len(found) - len(keys), 0)
+        work.spend(40 + 15 * len(found) + 25 * undeclared + len(self.fields) // 4)
 
         problems_before = len(problems)
         arguments = self._read_arguments(found, keys, path, problems)

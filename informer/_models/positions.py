@@ -19,8 +19,10 @@ def readers_of(position: Position | None) -> Sequence[Position]:
     match position:
         case None:
             return []
-        case Converted(declared=inner) | LeafKeyedMap(with_string_keys=inner) | PydanticShape(root=inner):
+        case Converted(declared=inner) | PydanticShape(root=inner):
             return readers_of(inner)
+        case LeafKeyedMap():
+            return [position, position.with_string_keys]
         case Shape() if (branches := alternatives(position)) != [position]:
             return [reader for branch in branches for reader in readers_of(branch)]
         case _:
@@ -40,6 +42,18 @@ def members_of(position: Position, step: str | int | None) -> Iterator[tuple[Pos
             yield position, True
     if isinstance(position, Collection | Node) and position.item:
         yield position.item, False
+
+
+def positions_in(root: Position) -> Iterator[Position]:
+    """Yield each position at or below `root` once."""
+    seen: set[Position] = set()
+    pending = [root]
+    while pending:
+        for position in readers_of(pending.pop()):
+            if position not in seen:
+                seen.add(position)
+                yield position
+                pending += [member for member, _ in members_of(position, None)]
 
 
 def is_recursive(root: Position) -> bool:

@@ -1,15 +1,18 @@
 """`Reader`: turn an object into an instance of a model, or into the list of fields that make it invalid.
 
-1. Reject an object that is nested so much that reading it could block the event loop (`_enforce_limits`).
+1. Reject an object that could block the event loop by its nesting or its hashes (`_enforce_limits`).
 2. Add `apiVersion` and `kind` if the model declares them, because list items may lack them (`_with_type_meta`).
 3. Try the fast path, which is generated on first use and again whenever the slow path has learned a new key.
 4. If the fast path raises, read the object with the model's shape, which has the final word and names the problems.
+
+A small object skips step 1. For any other, steps 3 and 4 each have a budget (`work`).
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import cached_property, lru_cache
 from typing import Any, get_origin
 
@@ -20,7 +23,8 @@ from informer._core.constant_reasons import constant
 from informer._core.objects import KubeObject
 from informer._core.problems import Problem, first_findings
 from informer._core.resource import Resource, built_in_kind
-from informer._models import leaves
+from informer._core.search_budget import OverBudgetError
+from informer._models import collisions, leaves, work
 from informer._models.class_shape import ClassShape
 from informer._models.classes import is_generated
 from informer._models.expected import LazyProblem
@@ -35,9 +39,14 @@ _METADATA_ONLY_KEYS = frozenset({"apiVersion", "kind", "metadata"})
 
 # Each nested object may be tried with every class of a union, and each level of a recursive class scans its JSON again.
 _MAX_NESTED_OBJECTS = 100_000
-_LARGE_BYTES = 300_000  # a smaller object has no room for that many `{},`
+_SMALL_BYTES = 10_000
+LARGE_BYTES = 300_000  # a smaller object has no room for that many `{},`
 _MAX_DEPTH_IF_LARGE = 64
-_TOO_MANY_OBJECTS = constant("has more than 100,000 nested objects outside metadata, which is the limit for a model")
+TOO_MANY_OBJECTS = constant("has more than 100,000 nested objects outside metadata, which is the limit for decoding")
+_COLLISIONS = constant(
+    "has too many entries, or too many of the same hash, in sets or maps of other types than strings"
+)
+_TOO_MUCH_WORK = constant("has too many or too deeply nested values for the model's unions or recursive classes")
 _TOO_DEEP = constant(
     "has more than 300 kB and more than 64 levels of nesting, which is the limit for a recursive model"
 )
@@ -107,6 +116,9 @@ class Reader[T]:
             self._require_only_metadata(required_keys)
             self._refuse_defaults_outside_metadata()
         self._metadata_only = metadata_only
+        # A few bytes can use up the budget of a recursive pydantic class, so a list of those must share one.
+        nested = [shape for shape in self._shapes.pydantic_classes.values() if shape is not self._shape]
+        self._max_unlimited_bytes = 0 if any(shape.is_recursive for shape in nested) else _SMALL_BYTES
         # A client's own class keeps None for a missing kind, as it does when the client reads a list.
         self._type_meta = b"" if is_generated(model) else _type_meta(resource, keys)
 
@@ -150,27 +162,51 @@ class Reader[T]:
         Raises:
             UnfitError: The object is invalid for the model.
         """
-        if len(obj.raw) > _LARGE_BYTES:
-            self._enforce_limits(obj.raw)
         raw = self._with_type_meta(obj.raw) if self._type_meta else obj.raw
-        if isinstance(self._shape, ClassShape):  # a pydantic shape has a fast path of its own
+        is_limited = len(raw) > self._max_unlimited_bytes
+        if isinstance(self._shape, ClassShape) and not is_limited:
             fast_path = self._fast_path or self._generate_fast_path()
             try:
                 return fast_path(raw)
             except Exception:  # noqa: BLE001, S110 - the slow path decides whether the object is invalid
                 pass
         found: list[LazyProblem] = []
-        instance: T = self._shape.read(raw, (), found)
+        try:
+            instance: T = self._read_limited(raw, found) if is_limited else self._shape.read(raw, (), found)
+        except OverBudgetError:
+            raise self._refusal(_TOO_MUCH_WORK) from None
         if found:
             problems = [build() for build in first_findings(found)]
             raise UnfitError(self.name, self.secret_fields.hide(problems, raw) if self.secret_fields else problems)
         return instance
 
+    def _read_limited(self, raw: bytes, found: list[LazyProblem]) -> Any:
+        self._enforce_limits(raw)
+        if not isinstance(self._shape, ClassShape):  # a pydantic shape has a fast path and a budget of its own
+            return self._shape.read(raw, (), found)
+        fast_path = self._fast_path or self._generate_fast_path()
+        with suppress(Exception), work.limited(raw, share=0.25):  # the slow path may have to repeat all of it
+            return fast_path(raw)
+        with work.limited(raw):
+            return self._shape.read(raw, (), found)
+
     def _enforce_limits(self, raw: bytes) -> None:
-        if self._is_recursive and brackets.deeper_than(_MAX_DEPTH_IF_LARGE, raw):
-            raise UnfitError(self.name, [Problem((), "", _TOO_DEEP)])
-        if _has_too_many_objects(raw):
-            raise UnfitError(self.name, [Problem((), "", _TOO_MANY_OBJECTS)])
+        if len(raw) > LARGE_BYTES:
+            if self._is_recursive and brackets.deeper_than(_MAX_DEPTH_IF_LARGE, raw):
+                raise self._refusal(_TOO_DEEP)
+            if has_too_many_objects(raw):
+                raise self._refusal(TOO_MANY_OBJECTS)
+        if self._can_collide:
+            with work.limited(raw):
+                if collisions.has_collisions(self._shape, raw):
+                    raise self._refusal(_COLLISIONS)
+
+    def _refusal(self, reason: str) -> UnfitError:
+        return UnfitError(self.name, [Problem((), "", reason)])
+
+    @cached_property
+    def _can_collide(self) -> bool:
+        return collisions.can_collide(self._shape)
 
     @cached_property
     def _is_recursive(self) -> bool:
@@ -217,7 +253,7 @@ def trial_reader(resource: Resource, model: type) -> Reader[Any]:
     return Reader(model, resource)
 
 
-def _has_too_many_objects(raw: bytes) -> bool:
+def has_too_many_objects(raw: bytes) -> bool:
     """Return whether an object exceeds the limit. `metadata` is exempt, because `managedFields` has a `{}` per field."""
     if raw.count(b"{") <= _MAX_NESTED_OBJECTS:
         return False

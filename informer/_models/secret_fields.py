@@ -20,7 +20,7 @@ from informer._core.problems import Path, Problem, as_secret
 from informer._core.secret_values import without_secrets
 from informer._models import classes
 from informer._models.hints import ShapeBuilder
-from informer._models.positions import Position, members_of, readers_of
+from informer._models.positions import Position, members_of, positions_in, readers_of
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.nodes import Node, NodeTree
 
@@ -42,18 +42,8 @@ class SecretFields:
     @classmethod
     def of(cls, root: Position) -> SecretFields | None:
         """Return the secret fields at or below a position, or None if it has none."""
-        seen: set[Position] = set()
-        pending = [root]
-        while pending:
-            for position in readers_of(pending.pop()):
-                if position in seen:
-                    continue
-                seen.add(position)
-                for member, is_secret in members_of(position, None):
-                    if is_secret:
-                        return cls(frozenset({root}))
-                    pending.append(member)
-        return None
+        has_secrets = any(is_secret for position in positions_in(root) for _, is_secret in members_of(position, None))
+        return cls(frozenset({root})) if has_secrets else None
 
     def hide(self, problems: Sequence[Problem], raw: bytes) -> list[Problem]:
         """Return the problems of the object `raw` without its secret values."""

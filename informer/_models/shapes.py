@@ -20,7 +20,7 @@ from attrs import define, field
 from msgspec import Raw
 
 from informer._core.problems import MAX_PROBLEMS, JsonType, Path, Problem
-from informer._models import limits
+from informer._models import limits, work
 from informer._models.expected import Expected, LazyProblem
 from informer._models.fast_path import RAW_NULL, FastPath
 from informer._models.leaves import LeafType
@@ -250,6 +250,7 @@ class Collection(Shape):
         parts = self._decode(self._split, raw, path, problems)
         if parts is None:
             return None
+        work.spend(20 + 5 * len(parts))
 
         values = {}
         decode = self.item.decode if type(self.item) is Plain else None

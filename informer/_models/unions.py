@@ -13,6 +13,7 @@ from attrs import define, field
 from msgspec import Raw
 
 from informer._core.problems import JsonType, Path, Problem
+from informer._models import work
 from informer._models.class_shape import ClassShape
 from informer._models.expected import LazyProblem
 from informer._models.limits import Limit
@@ -208,6 +209,7 @@ def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
     """Return the value of the first branch that accepts the JSON, or else the problems of the branch with the fewest."""
     failures = []
     for branch in branches:
+        work.spend(15)
         problems: list[LazyProblem] = []
         value = branch.read(raw, path, problems)
         if not problems:

@@ -41,10 +41,8 @@ async def undeclared_keys(size: int, meter: Meter) -> None:
 
 
 async def objects_in_union(size: int, meter: Meter) -> None:
-    """Read valid objects, each with a key of its own, for the last of five classes without a tag."""
-    hint = wide("attrs", "last", 10)
-    for prefix in "abcd":
-        hint = wide("attrs", prefix, 10, REQUIRED) | hint
+    """Read valid objects, each with a key of its own, for the second of two classes without a tag."""
+    hint = wide("attrs", "first", 10, REQUIRED) | wide("attrs", "last", 10)
     assert not _validate("attrs", list[hint], [{f"key{number:x}": 1} for number in range(size)], meter)
 
 

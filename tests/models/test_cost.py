@@ -16,8 +16,8 @@ import pytest
 
 from informer import Duration, KubeObject, Problem, Quantity
 from informer._core.constant_reasons import is_constant
-from informer._degraded.validator import Validator
-from informer._models import class_shape, decode_errors, keys, spelling
+from informer._degraded.validator import PrivateDecoder, Validator
+from informer._models import class_shape, decode_errors, keys, reader, spelling
 from informer._models.pydantic import spelling as pydantic_spelling
 from informer._models.pydantic.models import PydanticShape
 from informer._models.reader import Reader
@@ -348,9 +348,19 @@ def test_nested_metadata_counts():
 
 def test_small_object_is_not_counted():
     """When an object has no room for too many nested objects, it should not be searched for them."""
-    with spying(Reader, "_enforce_limits") as enforce:
+    with spying(reader, "has_too_many_objects") as count:
         assert not problems("attrs", list[dict[str, int]], [{}] * 99_000)
-    assert not enforce.called
+    assert not count.called
+
+
+def test_decode_function_has_the_same_limit():
+    """When an object has too many nested objects, it should not call the program's decoder, but still a drain's."""
+    decode = mock.Mock(return_value="decoded")
+    (problem,) = Validator([], decode)(holding([{}] * 100_001))[1]
+    assert "more than 100,000 nested objects" in problem.reason
+    assert not decode.called
+    assert Validator([], decode)(holding([{}] * 100_000)) == ("decoded", [])
+    assert Validator([], PrivateDecoder(decode))(holding([{}] * 100_001)) == ("decoded", [])
 
 
 type Json = str | dict[str, Json]

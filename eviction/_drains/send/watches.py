@@ -20,7 +20,8 @@ from informer._core.changes import Change
 from informer._core.errors import ApiError, SyncError
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer._informers.factory import InformerFactory, PrivateDecoder, setup_of
+from informer._degraded.validator import PrivateDecoder
+from informer._informers.factory import InformerFactory, setup_of
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import ListOptions, WatchOptions
 

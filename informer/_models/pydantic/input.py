@@ -6,6 +6,7 @@
   collected here, and `models` checks them with pydantic's strict mode.
 
 The same walk finds what pydantic would read wrongly without an error: an invalid time, and a key in another style.
+It also estimates pydantic's work (`attempts`).
 """
 
 from __future__ import annotations
@@ -21,8 +22,11 @@ from attrs import Factory, define
 from msgspec import Raw
 
 from informer._core.problems import MAX_PROBLEMS, Path, Problem
+from informer._core.search_budget import Budget
+from informer._models import work
 from informer._models.expected import object_problem
 from informer._models.fast_path import RAW_NULL
+from informer._models.pydantic.attempts import STEPS_PER_ERROR, steps_to_copy
 from informer._models.pydantic.nodes import Node
 from informer._models.pydantic.precheck import Precheck
 from informer._models.shapes import split_array, split_object
@@ -51,6 +55,7 @@ class Normalizer:
 
     Attributes:
         precheck: Is told about the undeclared keys that were found.
+        is_recursive: The class contains itself, so errors at many levels may copy the same value.
         rejected_keys: The undeclared keys that pydantic has rejected in an earlier attempt. They are removed.
         suspects: The values found so far that pydantic might coerce, by path.
         invalid_times: The strings found so far that are not valid times.
@@ -58,30 +63,48 @@ class Normalizer:
     """
 
     precheck: Precheck
+    is_recursive: bool
     rejected_keys: AbstractSet[object] = frozenset()
     suspects: dict[Path, object] = Factory(dict)
     invalid_times: list[Problem] = Factory(list)
     missed_keys: list[MissedKey] = Factory(list)
+    _budget: Budget = Factory(lambda: work.budget.get() or Budget(work.MAX_STEPS))
 
-    def normalize(self, node: Node, raw: Raw, path: Path) -> Raw:
-        """Return the normalized JSON of one value. It is encoded again only if something in it has changed."""
+    def normalize(self, node: Node, raw: Raw, path: Path, repeats: int = 1) -> Raw:
+        """Return the normalized JSON of one value. It is encoded again only if something in it has changed.
+
+        `repeats` is how often pydantic will validate the value.
+
+        Raises:
+            OverBudgetError: The object may be too much work for pydantic.
+        """
         first_byte = bytes(memoryview(raw)[:1])
+        if first_byte == b"[" and self.is_recursive:
+            self._pay_for_errors(repeats * node.attempts.errors(None), raw, path)
+        if first_byte == b"[" and node.item and node.item.attempts.branches > 1:
+            scalars = sum(memoryview(item)[0] != ord("{") for item in split_array(raw))  # an object pays for itself
+            self._budget.spend(steps=repeats * scalars * node.item.attempts.branches * STEPS_PER_ERROR)
         if first_byte == b"[" and node.item and not _has_rules_for_keys(node.item):
             self._note_scalars(node.item, raw, path)
             return raw
         if first_byte == b"[" and node.item:
             items = split_array(raw)
-            new_items = [self.normalize(node.item, item, (*path, n)) for n, item in enumerate(items)]
+            repeats *= node.attempts.of_member(0)
+            new_items = [self.normalize(node.item, item, (*path, n), repeats) for n, item in enumerate(items)]
             return raw if new_items == items else Raw(msgspec.json.encode(new_items))
         if first_byte == b"{" and _has_rules_for_keys(node):
             fields = split_object(raw)
             self._note_if_invalid_key(node, fields, raw, path)
-            new_fields = self._normalize_fields(_variant(node, fields), fields, path)
+            self._pay_for_errors(repeats * node.attempts.errors(fields), raw, path)
+            new_fields = self._normalize_fields(node, fields, path, repeats)
             return raw if new_fields == fields else Raw(msgspec.json.encode(new_fields))
         if first_byte == b'"':
             self._note_if_invalid_time(node, raw, path)
         self._note_if_suspect(node, raw, path)
         return raw
+
+    def _pay_for_errors(self, errors: int, raw: Raw, path: Path) -> None:
+        self._budget.spend(steps=errors * (STEPS_PER_ERROR + (steps_to_copy(raw, path) if self.is_recursive else 0)))
 
     def _note_scalars(self, node: Node, raw: Raw, path: Path) -> None:
         """Note the suspects and invalid times in a list of scalars. It can have 750,000, so none gets a call of its own."""
@@ -115,7 +138,8 @@ class Normalizer:
         if type(value) not in node.uncoerced_types:  # not `isinstance`, because a bool is an int in Python
             self.suspects[path] = value
 
-    def _normalize_fields(self, node: Node, found: Mapping[str, Raw], path: Path) -> dict[str, Raw]:
+    def _normalize_fields(self, merged: Node, found: Mapping[str, Raw], path: Path, repeats: int) -> dict[str, Raw]:
+        node = _variant(merged, found)
         node.spelling.note_present(found)
         kept = dict.fromkeys(node.null_if_absent, RAW_NULL)
         for key, raw in found.items():
@@ -126,7 +150,7 @@ class Normalizer:
                 if not (node.forbids_unknown and key in self.rejected_keys):
                     kept[key] = raw
             elif raw != RAW_NULL:
-                kept[key] = self.normalize(value_node, raw, (*path, key))
+                kept[key] = self.normalize(value_node, raw, (*path, key), repeats * merged.attempts.of_member(key))
             elif (replacement := _replacement_for_null(node, key, value_node)) is not None:
                 kept[key] = replacement
         return kept

@@ -25,10 +25,12 @@ from msgspec import Raw
 
 from informer._codec import fields as json_fields
 from informer._core.problems import MAX_PROBLEMS, Path, first_findings
-from informer._models import decode_errors
+from informer._core.search_budget import OverBudgetError
+from informer._models import decode_errors, work
 from informer._models.classes import camel
 from informer._models.expected import LazyProblem, object_problem
 from informer._models.pydantic import schemas as pydantic_schemas
+from informer._models.pydantic.attempts import STEPS_PER_ERROR, count_values
 from informer._models.pydantic.declarations import refuse_unenforced
 from informer._models.pydantic.errors import ErrorDetails, PendingError, locate
 from informer._models.pydantic.input import MAX_SUSPECTS, MissedKey, Normalizer
@@ -42,6 +44,7 @@ from informer._models.tags import Outline, Tag
 _MAX_ERRORS = 30 * MAX_PROBLEMS  # one problem can stand for the errors of all the branches of a union
 _MAX_BYTES_FOR_MORE_ERRORS = 100_000  # asking strict mode about an invalid object doubles its cost
 _BYTES_FOR_TRIALS = 6_000_000  # a trial validates the whole object again
+_STEPS_TO_REJECT = 300
 _UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
 
 
@@ -52,12 +55,15 @@ class PydanticShape(Shape):
     Attributes:
         hint: The class, which may have type arguments.
         root: The node of the class.
+        is_recursive: The class, or one in it, contains itself.
     """
 
     hint: Any
     root: Node
     _validate_json: Callable[..., Any]
     _precheck: Precheck
+    is_recursive: bool
+    _max_cheap_values: int  # so few cannot exceed the budget, unless the class is recursive
 
     @classmethod
     def of(cls, hint: Any) -> Self:
@@ -78,7 +84,10 @@ class PydanticShape(Shape):
         for attribute in dict.fromkeys(_timedelta_attributes(nodes)):
             warn_of_timedelta(attribute)
         validate_json = getattr(model, "model_validate_json", None) or pydantic_schemas.adapter(hint).validate_json
-        return cls(nodes.root.expected, hint, nodes.root, validate_json, Precheck(nodes.root))
+        max_values = work.MAX_STEPS // STEPS_PER_ERROR // max(node.attempts.errors({}) for node in nodes)
+        return cls(
+            nodes.root.expected, hint, nodes.root, validate_json, Precheck(nodes.root), nodes.is_recursive, max_values
+        )
 
     @property
     def empty(self) -> bytes:
@@ -103,17 +112,20 @@ class PydanticShape(Shape):
     def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         try:
             rejection = None
-            if self._precheck.passes(raw):
+            is_cheap = len(raw) <= self._max_cheap_values or count_values(raw) <= self._max_cheap_values
+            if is_cheap and self._precheck.passes(raw):
                 try:
                     return self._validate_json(raw)
                 except ValueError as error:  # the slow path may still accept the object, or will explain why not
                     rejection = error.with_traceback(None)
             value, errors, overlooked = self._read_slowly(raw, path, rejection)
-        except MemoryError, RecursionError:
+        except MemoryError, RecursionError, OverBudgetError:
             raise  # these are no verdict of a validator, and the caller reports them differently
         except Exception as error:  # noqa: BLE001 - a bug in a validator, since pydantic passes other exceptions on
             problems.append(partial(object_problem, raw, path, decode_errors.describe_bug(error)))
             return None
+        if errors:  # a union may go on to its next class
+            work.spend(_STEPS_TO_REJECT + 4 * len(raw) + STEPS_PER_ERROR * len(errors))
         pending = [PendingError(error["loc"], error) for error in errors[:_MAX_ERRORS]]
         located = dict(first_findings(locate(self.root, pending, raw, path)))
         problems += [*located.values(), *(problem for at, problem in overlooked if at not in located)]
@@ -126,7 +138,7 @@ class PydanticShape(Shape):
 
         `rejection` is the error for `raw` as it is, if pydantic has already seen that.
         """
-        normalizer = Normalizer(self._precheck)
+        normalizer = Normalizer(self._precheck, self.is_recursive)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
         if rejection is not None and normalized == raw:
             value, errors = None, decode_errors.pydantic_errors(rejection)
@@ -137,7 +149,8 @@ class PydanticShape(Shape):
         # may use them to choose its class.
         rejected_keys = {error["loc"][-1] for error in errors if error["type"] in _UNKNOWN_FIELD_ERRORS}
         if rejected_keys:
-            normalized = bytes(Normalizer(self._precheck, rejected_keys).normalize(self.root, Raw(raw), ()))
+            remover = Normalizer(self._precheck, self.is_recursive, rejected_keys)
+            normalized = bytes(remover.normalize(self.root, Raw(raw), ()))
             value, errors = self._validate(normalized)
 
         is_large_and_invalid = bool(errors) and len(normalized) > _MAX_BYTES_FOR_MORE_ERRORS

@@ -13,9 +13,10 @@ node of each class (`Node.variants`).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from functools import cache
 from typing import Any, Literal, NamedTuple
 from uuid import UUID
 
@@ -25,6 +26,7 @@ from informer._models.expected import LIST, OBJECT, Expected, any_of, of_hint
 from informer._models.limits import Declared, in_core_schema
 from informer._models.pydantic import declarations, times
 from informer._models.pydantic import schemas as pydantic_schemas
+from informer._models.pydantic.attempts import Attempts, Member
 from informer._models.pydantic.schemas import PydanticField, Schema
 from informer._models.pydantic.spelling import SpellingCheck
 from informer._models.pydantic.types import OWN_TYPE
@@ -90,6 +92,9 @@ class Node:
         secret_keys: The keys whose values are never quoted.
         has_secret_extras: The values of the undeclared keys are never quoted either.
         spelling: Finds undeclared keys that resemble a declared one.
+        set_item_readers: For each set whose items are not strings, a function that validates the JSON of one item.
+        map_key_readers: The same for the keys of each map.
+        attempts: How often pydantic validates the value and its members.
     """
 
     expected: Expected
@@ -114,6 +119,9 @@ class Node:
     secret_keys: set[str] = Factory(set)
     has_secret_extras: bool = False
     spelling: SpellingCheck = Factory(SpellingCheck)
+    set_item_readers: list[Callable[[bytes], object]] = Factory(list)
+    map_key_readers: list[Callable[[bytes], object]] = Factory(list)
+    attempts: Attempts = Factory(Attempts)
 
     def with_item(self) -> list[Node]:
         """Return this node, followed by the node of its items if it is a collection."""
@@ -125,14 +133,21 @@ class NodeTree:
 
     Attributes:
         root: The node of the class itself.
+        is_recursive: A node contains itself.
     """
 
     def __init__(self, cls: type) -> None:
-        root = pydantic_schemas.adapter(cls).core_schema
-        self._definitions = {schema["ref"]: schema for schema in pydantic_schemas.walk(root) if "ref" in schema}
+        self._schema = pydantic_schemas.adapter(cls).core_schema
+        self._definitions = {schema["ref"]: schema for schema in pydantic_schemas.walk(self._schema) if "ref" in schema}
         self._nodes: dict[object, Node] = {}
         self._unions: list[tuple[Node, Sequence[_Branch]]] = []
-        self.root = self._node([_Branch(root, {})])
+        self._untagged: list[tuple[Node, Sequence[_Branch]]] = []
+        self._incomplete: set[Node] = set()
+        self.is_recursive = False
+        self.root = self._node([_Branch(self._schema, {})])
+        if self.is_recursive:
+            for union, branches in [*self._untagged]:
+                union.attempts.add_overlaps({id(one.schema): _nested_members(self._node([one])) for one in branches})
         while self._unions:  # only now are the nodes of a recursive class complete
             union, classes = self._unions.pop()
             variants = [self._node([branch]) for branch in classes]
@@ -146,13 +161,18 @@ class NodeTree:
         """Return the node for a position that has any of these schemas."""
         identity = frozenset((id(schema), repr(config)) for schema, config in alternatives)
         if identity in self._nodes:
+            self.is_recursive |= self._nodes[identity] in self._incomplete
             return self._nodes[identity]
         node = Node(OBJECT)
         self._nodes[identity] = node  # before the recursion, which may come back to this node
+        self._incomplete.add(node)
 
         branches: list[_Branch] = []
         for schema, config in alternatives:
-            branches += self._branches(schema, config, node, frozenset())
+            own_branches = [*self._branches(schema, config, node, frozenset())]
+            branches += own_branches
+            if node.attempts.branches > 1:
+                self._untagged.append((node, own_branches))
         schemas = [branch.schema for branch in branches]
         kinds = {schema["type"] for schema in schemas}
 
@@ -177,7 +197,20 @@ class NodeTree:
         node.has_typed_extras = bool(extras) and not items
         if items or extras:
             node.item = self._node([*items, *extras])
+        for schema, config in branches:
+            if schema["type"] in {"set", "frozenset"}:
+                node.set_item_readers += self._unless_string(schema.get("items_schema", _ANY), config)
+            elif schema["type"] in _MAPS and schema.get("keys_schema", _ANY)["type"] != "any":
+                node.map_key_readers += self._unless_string(schema["keys_schema"], config)
+        self._incomplete.remove(node)
         return node
+
+    def _unless_string(self, schema: Schema, config: Mapping[str, Any]) -> list[Callable[[bytes], object]]:
+        """Return a function that validates an entry of a set or a map. It coerces, because a key is always a string."""
+        if schema["type"] == "str":
+            return []
+        validator = cache(lambda: pydantic_schemas.validator_of_part(schema, self._schema, config))
+        return [lambda raw: validator().validate_json(raw, strict=False)]
 
     def _key_time_rule(self, branches: Sequence[_Branch]) -> times.TimeRule | None:
         keys = [_Branch(one.get("keys_schema", _ANY), config) for one, config in branches if one["type"] in _MAPS]
@@ -193,7 +226,10 @@ class NodeTree:
         ancestors |= {id(schema)}
         for inner in wrapped:
             if id(inner) not in ancestors:  # a recursive alias may be one of its own branches
-                yield from self._branches(inner, config, node, ancestors)
+                for branch in self._branches(inner, config, node, ancestors):
+                    if schema["type"] == "tagged-union":
+                        node.attempts.groups[id(branch.schema)] = id(schema)
+                    yield branch
 
     def _wrapped(self, schema: Schema) -> Sequence[Schema]:
         """Return the schemas to which `schema` passes the same JSON value."""
@@ -227,7 +263,9 @@ class NodeTree:
             if is_wrapped or pydantic_schemas.has_validator_of_input(schema):
                 node.spelling.may_be_renamed = True
             class_name = getattr(schema.get("cls"), "__name__", "TypedDict")
-            for field in pydantic_schemas.fields(schema, config):
+            fields = [*pydantic_schemas.fields(schema, config)]
+            node.attempts.required_keys[id(schema)] = {str(field.read_at[0][0]) for field in fields if field.required}
+            for field in fields:
                 if config.get("hide_input_in_errors") or declarations.is_secret(schema.get("cls", dict), field.name):
                     node.secret_keys.update(str(path[0]) for path in field.read_at)
                 for path in field.read_at:
@@ -249,6 +287,13 @@ class NodeTree:
         """Return a stand-in schema for the first step of an `AliasPath`, whose value only contains the attribute."""
         may_be_coerced = self._node([_Branch(field.schema, config)]).uncoerced_types
         return _BY_POSITION if may_be_coerced else _ANY
+
+
+def _nested_members(node: Node) -> set[Member]:
+    """Return the members that the node of one branch reads as an object or a list."""
+    members: dict[Member, Node | None] = {0 if node.empty == b"[]" else None: node.item}
+    members.update(node.fields.items())
+    return {key for key, member in members.items() if member and (member.fields or member.item)}
 
 
 def _has_stricter_time(own: Node, merged: Node, seen: set[tuple[Node, Node]]) -> bool:
@@ -289,6 +334,7 @@ def _note_schema(node: Node, schema: Schema, config: Mapping[str, Any]) -> None:
         node.is_union = True
     if kind == "union" and len(schema["choices"]) > 1:  # pydantic collapses a union with a single choice
         node.is_union = True
+        node.attempts.branches = max(node.attempts.branches, len(schema["choices"]))
 
 
 def _add_null_rule(node: Node, key: str, field: PydanticField, *, is_only_branch: bool) -> None:

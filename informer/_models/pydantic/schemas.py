@@ -156,7 +156,12 @@ def default_validator(cls: Any, name: str) -> Any:
         return None
     if _has_validator_function(field.schema):
         return None  # it may fill in a value that is meant to be written, such as today's date
-    standalone = {"type": "definitions", "schema": field.schema, "definitions": root.get("definitions", [])}
+    return validator_of_part(field.schema, root, config)
+
+
+def validator_of_part(schema: Schema, root: Schema, config: Mapping[str, Any]) -> Any:
+    """Return a validator for a schema that is nested in the core schema `root`."""
+    standalone = {"type": "definitions", "schema": schema, "definitions": root.get("definitions", [])}
     return import_module("pydantic_core").SchemaValidator(standalone, config)
 
 

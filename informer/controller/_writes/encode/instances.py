@@ -23,7 +23,7 @@ from attrs import define, field
 from informer._core.objects import KubeObject
 from informer._core.problems import Path, path_text
 from informer._core.resource import Resource, built_in_kind
-from informer._informers.factory import PrivateDecoder
+from informer._degraded.validator import PrivateDecoder
 from informer._informers.shared_informer import runtime_of
 from informer._models import write_back
 from informer._models.encoded import EncodedInstance, has_instances, instances_in

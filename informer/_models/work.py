@@ -1,0 +1,33 @@
+"""The budget for reading one object, which a union would otherwise multiply by the number of its branches.
+
+A step is about 0.1 µs. The budget counts work and not time, so it does not depend on the machine or its load.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+from informer._core.search_budget import Budget
+
+MAX_STEPS = 20_000_000
+_STEPS_PER_BYTE = 13  # for an object of more than 1.5 MB; only a union takes more
+
+budget: ContextVar[Budget | None] = ContextVar("budget of the object that is being read", default=None)
+
+
+@contextmanager
+def limited(raw: bytes, share: float = 1) -> Iterator[None]:
+    """Give a block the budget for an object, or a share of it. `spend` raises `OverBudgetError` once it is used up."""
+    token = budget.set(Budget(int(share * max(MAX_STEPS, _STEPS_PER_BYTE * len(raw)))))
+    try:
+        yield
+    finally:
+        budget.reset(token)
+
+
+def spend(steps: int) -> None:
+    """Pay for work in advance, unless the object is too small to need a budget."""
+    if (current := budget.get()) is not None:
+        current.spend(steps=steps)
