@@ -34,7 +34,7 @@ class PrivateDecoder:
     """A `decode` argument with which the library requests an informer for its own use, as a `Drainer` does.
 
     The factory keeps that informer apart from the program's informer of the same objects, which decodes them differently.
-    The limit on nested objects does not apply, because a drain must be able to read every pod.
+    The limit on nested objects does not apply, because a drain or a wait must be able to read every object.
     """
 
     function: Callable[[KubeObject], Any]

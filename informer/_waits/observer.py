@@ -32,6 +32,7 @@ from informer._core.resource import Resource, built_in_kind, require_resource
 from informer._core.selectors import name_selector
 from informer._core.timers import EARLY
 from informer._degraded.lister_watcher import DegradedListerWatcher
+from informer._degraded.validator import PrivateDecoder
 from informer._informers.options import InformerOptions
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import Page, Withheld
@@ -93,7 +94,7 @@ class Observer:
         explain_not_found(client, api)
         self._server = SourceInfo.of(client).origin.server
         self._fallback = PollingFallback(client, self._key)
-        self._source = DegradedListerWatcher(self._fallback, decode=_decoder(resource, model))
+        self._source = DegradedListerWatcher(self._fallback, decode=PrivateDecoder(_decoder(resource, model)))
 
     async def run(
         self,
