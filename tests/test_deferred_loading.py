@@ -30,6 +30,14 @@ def run(program: str, *arguments: object) -> subprocess.CompletedProcess[str]:
     return done
 
 
+def test_only_programs_of_users_turn_annotations_into_strings():
+    """When a file imports from `__future__`, it should be a released program or a test of users' models."""
+    files = [*ROOT.glob("*.py"), ROOT / "README.md", *ROOT.glob("docs/*.md")]
+    files += [file for folder in ("informer", "eviction", "docs", "tests") for file in (ROOT / folder).rglob("*.py")]
+    found = [file for file in files if re.search(rb"(?m)^from __future__", file.read_bytes())]
+    assert {"/".join(file.relative_to(ROOT).parts[:2]) for file in found} == {"tests/released", "tests/models"}
+
+
 def test_every_import_is_at_the_top_level():
     """When the library imports something, it should not do so in a function or under `TYPE_CHECKING`."""
     nested = [

@@ -3,8 +3,6 @@
 A known-bad key ends the validation at once, because it may be listed for a check or a decoder that hangs on the object.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
@@ -19,11 +17,12 @@ from informer._core.objects import KubeObject
 from informer._core.problems import MAX_PROBLEMS, MORE_PROBLEMS, KnownBadProblem, Path, Problem, first_findings
 from informer._degraded.identity import with_identity_of
 from informer._degraded.other_fields import without_other_fields
-from informer._models import decode_errors, secret_fields
+from informer._models import decode_errors
 from informer._models.reader import LARGE_BYTES, TOO_MANY_OBJECTS, Reader, UnfitError, has_too_many_objects
 from informer.checks._crd_schema import SchemaCheck, without_passwords
 from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks, parsed
 from informer.checks._known_bad_keys import KnownBadKeys
+lazy from informer._models import secret_fields
 
 _DECODER = -1  # its position among the findings of the checks
 _WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
@@ -67,6 +66,8 @@ class Validator:
             _refuse_coroutine_function(check, "check")
         if decode is not None:
             _refuse_coroutine_function(decode, "decode")
+            # This imports the machinery of models now, so that an invalid object never has to.
+            self._secret_fields_of = secret_fields.of_decoder
         fields = [check for check in self._checks if isinstance(check, FieldCheck)]
         compiled = [check for check in fields if _is_plain(check)]
         self._projection = (
@@ -134,7 +135,7 @@ class Validator:
                     decode_errors.problems_of(error, obj.raw, partial(_decode_other, decode, obj))
                 )
                 _merge(problems, findings[_DECODER])
-                if secrets := secret_fields.of_decoder(error):
+                if secrets := self._secret_fields_of(error):
                     problems = secrets.hide(problems, obj.raw)
             else:
                 if isinstance(value, Coroutine):

@@ -4,8 +4,6 @@ Python randomizes the hash of a string, but not that of a number, a quantity, a 
 msgspec nor pydantic can be interrupted while it builds a collection, so the entries are hashed before the object is read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
@@ -16,9 +14,9 @@ from msgspec import Raw
 from informer._core.search_budget import OverBudgetError
 from informer._models import leaves
 from informer._models.expected import LazyProblem
-from informer._models.positions import Position, members_of, positions_in, readers_of
 from informer._models.pydantic.nodes import Node
 from informer._models.shapes import Collection, LeafKeyedMap, Plain, Shape, split_array, split_object
+lazy from informer._models.positions import Position, members_of, positions_in, readers_of
 
 type _ReadEntry = Callable[[bytes], object]
 """Turns the JSON of a set's item or of a map's key into the value that is hashed. It raises if the entry is invalid."""

@@ -1,7 +1,5 @@
 """Describe the values that a type hint accepts: in words for error messages, and as JSON types for fix commands."""
 
-from __future__ import annotations
-
 import enum
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -4,8 +4,6 @@ Each class library has one function: `of_msgspec`, `of_attrs` and `of_pydantic`.
 An exception can carry one too, but a validator may have computed that from another field of the object.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import operator
@@ -142,10 +140,11 @@ def _violated_meta(info: msgspec.inspect.Type, values: Iterable[object]) -> Limi
 
 _COMPARISONS = {">": "gt", ">=": "ge", "<": "lt", "<=": "le"}
 _MAX_CHOICES = 10
+type _Attribute = attrs.Attribute[Any]  # subscriptable only for type checkers, and an alias is not evaluated
 _CHOICE_TYPES = (str, int, float, Decimal, timedelta, enum.Enum)
 
 
-def of_attrs(field: attrs.Attribute[Any], argument: object, path: Path) -> Limit | None:
+def of_attrs(field: _Attribute, argument: object, path: Path) -> Limit | None:
     """Return a limit of an attribute's validators that the constructor's argument for it violates.
 
     The validators of attrs itself are run again. Their classes are private, so if attrs changes them, nothing is found.
@@ -156,7 +155,7 @@ def of_attrs(field: attrs.Attribute[Any], argument: object, path: Path) -> Limit
     return None
 
 
-def _violated(validator: Any, field: attrs.Attribute[Any], values: list[Any], path: Path) -> Limit | None:
+def _violated(validator: Any, field: _Attribute, values: list[Any], path: Path) -> Limit | None:
     """Walk through the validators that combine others, and return the first limit that one of the values violates."""
     if not type(validator).__module__.startswith("attr."):
         return None
@@ -187,7 +186,7 @@ def _violated(validator: Any, field: attrs.Attribute[Any], values: list[Any], pa
     return _declared_by(validator, path) if _rejects(validator, field, values) else None
 
 
-def _rejects(validator: Any, field: attrs.Attribute[Any], values: Iterable[object]) -> bool:
+def _rejects(validator: Any, field: _Attribute, values: Iterable[object]) -> bool:
     try:
         for value in values:
             validator(None, field, value)

@@ -1,7 +1,5 @@
 """Walk the positions of a model in the same way, whether our shapes or pydantic's nodes describe them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from informer._models.class_shape import ClassShape

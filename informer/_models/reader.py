@@ -8,8 +8,6 @@
 A small object skips step 1. For any other, steps 3 and 4 each have a budget (`work`).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
@@ -25,15 +23,15 @@ from informer._core.problems import Problem, first_findings
 from informer._core.resource import Resource, built_in_kind
 from informer._core.search_budget import OverBudgetError
 from informer._models import collisions, leaves, work
-from informer._models.class_shape import ClassShape
 from informer._models.classes import is_generated
 from informer._models.expected import LazyProblem
-from informer._models.hints import ShapeBuilder
-from informer._models.positions import is_recursive
-from informer._models.pydantic.models import PydanticShape
-from informer._models.pydantic.schemas import classes_in
-from informer._models.secret_fields import SecretFields
 from informer._models.shapes import Shape
+lazy from informer._models.class_shape import ClassShape
+lazy from informer._models.hints import ShapeBuilder
+lazy from informer._models.positions import is_recursive
+lazy from informer._models.pydantic.models import PydanticShape
+lazy from informer._models.pydantic.schemas import classes_in
+lazy from informer._models.secret_fields import SecretFields
 
 _METADATA_ONLY_KEYS = frozenset({"apiVersion", "kind", "metadata"})
 

@@ -4,8 +4,6 @@ A field is secret if it has `repr=False` or a type such as `SecretStr`. The prob
 because a check can report the same field, and a validator of another field can quote it. Valid objects pay nothing.
 """
 
-from __future__ import annotations
-
 import json
 import traceback
 from collections.abc import Iterable, Iterator, Sequence

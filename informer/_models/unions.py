@@ -1,7 +1,5 @@
 """The shapes of unions. `Literal` fields narrow down the classes (`tags`), and the first valid branch wins."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar

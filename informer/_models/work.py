@@ -3,8 +3,6 @@
 A step is about 0.1 µs. The budget counts work and not time, so it does not depend on the machine or its load.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

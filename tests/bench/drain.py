@@ -3,8 +3,6 @@
 kubectl is the one that comes with that control plane.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

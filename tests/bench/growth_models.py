@@ -1,7 +1,5 @@
 """The objects that cost a model the most, as jobs like those in `growth_cases`. Ten times the usual size is a limit."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Each benchmark runs and produces figures. No test depends on how fast anything is."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

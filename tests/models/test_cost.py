@@ -1,7 +1,5 @@
 """No object can keep a model or a decoder busy for long. The tests count work, and never time it."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@
 `Normalizer` pays for that from the budget in `work` while it walks the object.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Literal

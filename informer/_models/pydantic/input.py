@@ -9,8 +9,6 @@ The same walk finds what pydantic would read wrongly without an error: an invali
 It also estimates pydantic's work (`attempts`).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet

@@ -12,8 +12,6 @@
 Strict mode cannot simply be used throughout, because it would override the conversions that the class asks for.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -11,8 +11,6 @@ Merging can weaken the rule for a time, if another class has a `str` under the s
 node of each class (`Node.variants`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal

@@ -4,13 +4,13 @@ The core schema is the tree of dicts from which pydantic builds its validator. U
 every hint, alias and setting already resolved. Each dict has a `type`, and wrappers keep their content in `schema`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from importlib import import_module
 from typing import Any, NamedTuple
+
+lazy import pydantic
+lazy import pydantic_core
 
 from informer._core.problems import Path
 from informer._models.pydantic.types import OWN_TYPE
@@ -59,7 +59,7 @@ def is_dataclass(cls: object) -> bool:
 @lru_cache(1024)
 def adapter(cls: Any) -> Any:
     """Return pydantic's `TypeAdapter` for a class."""
-    type_adapter = import_module("pydantic").TypeAdapter(cls)
+    type_adapter = pydantic.TypeAdapter(cls)
     type_adapter.rebuild(raise_errors=False)  # with `defer_build=True`, the core schema is still a placeholder
     return type_adapter
 
@@ -159,10 +159,10 @@ def default_validator(cls: Any, name: str) -> Any:
     return validator_of_part(field.schema, root, config)
 
 
-def validator_of_part(schema: Schema, root: Schema, config: Mapping[str, Any]) -> Any:
+def validator_of_part(schema: Schema, root: Schema, config: Any) -> Any:
     """Return a validator for a schema that is nested in the core schema `root`."""
     standalone = {"type": "definitions", "schema": schema, "definitions": root.get("definitions", [])}
-    return import_module("pydantic_core").SchemaValidator(standalone, config)
+    return pydantic_core.SchemaValidator(standalone, config)
 
 
 def _has_validator_function(schema: Schema) -> bool:
