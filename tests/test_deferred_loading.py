@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from typing import TypeAliasType
 
 import pytest
 
@@ -50,11 +51,13 @@ def test_every_import_is_at_the_top_level():
 
 
 def test_every_annotation_can_be_evaluated():
-    """When `inspect.signature` or `mock.create_autospec` evaluates an annotation of the library, it should succeed."""
+    """When `inspect.signature`, `mock` or Sphinx evaluates an annotation or an alias of the library, it should succeed."""
     # The tests of the pytest plugin need to be the first to import it.
     for name in library().keys() - {"informer.testing.pytest_plugin"}:
         module = importlib.import_module(name.removesuffix(".__init__"))
         for value in [*vars(module).values()]:
+            if isinstance(value, TypeAliasType):
+                assert value.__value__ is not None
             members = [*vars(value).values()] if inspect.isclass(value) else []
             for one in (value, *(getattr(member, "fget", member) for member in members)):
                 if (inspect.isclass(one) or inspect.isfunction(one)) and one.__module__ == module.__name__:

@@ -140,7 +140,7 @@ def _violated_meta(info: msgspec.inspect.Type, values: Iterable[object]) -> Limi
 
 _COMPARISONS = {">": "gt", ">=": "ge", "<": "lt", "<=": "le"}
 _MAX_CHOICES = 10
-type _Attribute = attrs.Attribute[Any]  # subscriptable only for type checkers, and an alias is not evaluated
+type _Attribute = attrs.Attribute  # generic only for type checkers: `attrs.Attribute[Any]` fails at run time
 _CHOICE_TYPES = (str, int, float, Decimal, timedelta, enum.Enum)
 
 
