@@ -195,7 +195,7 @@ class ApiClientTransport(Transport):
         session = session_of(self._client)
         for name, needed in (("_max_headers", MAX_HEADERS), ("_max_field_size", MAX_HEADER_BYTES)):
             limit = getattr(session, name, None)
-            if isinstance(limit, int) and limit < needed:
+            if type(limit) is int and limit < needed:  # `isinstance` would accept the mock of an int.
                 setattr(session, name, needed)
 
     def _strip_token(self) -> None:

@@ -9,6 +9,7 @@ import sentry_sdk
 
 from eviction import EvictionThrottle, PodRef, RefusalKind, evict_node
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions
+from informer._client.http.server_warnings import MAX_HEADERS
 from informer.resources import CONFIG_MAPS
 from tests.client.http.test_disconnects import READERS
 from tests.clients import CLIENTS, open_client
@@ -29,7 +30,7 @@ DAMAGED = {
     "trailer with the headers": [CHUNKED + b"0\r\n" + VALUE.encode() + b"\r\n\r\n"],
     "trailer without a colon": [CHUNKED, b"0\r\n" + VALUE.encode() + b"\r\n\r\n"],
     "trailer that is too long": [CHUNKED, b"0\r\nAudit-Id: 1" + SECRET.rstrip() * 1000 + b"\r\n\r\n"],
-    "too many trailers": [CHUNKED, b"0\r\n" + b"Audit-Id: %b\r\n" % VALUE.encode() * 1000 + b"\r\n"],
+    "too many trailers": [CHUNKED, b"0\r\n" + b"Audit-Id: %b\r\n" % VALUE.encode() * (MAX_HEADERS + 1) + b"\r\n"],
 }
 
 
