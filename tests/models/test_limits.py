@@ -10,6 +10,7 @@ from functools import partial
 from typing import Annotated, Any
 
 import attrs
+import cattrs
 import msgspec
 import pytest
 from attrs import validators as v
@@ -339,7 +340,7 @@ def test_safe_reason_is_shown_from_a_decode_function(library):
         "attrs": lambda: cls(x=2),
         "msgspec": lambda: msgspec.convert({"x": 2}, cls),
         "pydantic": lambda: cls.model_validate({"x": 2}),
-        "cattrs": lambda: pytest.importorskip("cattrs").structure({"x": 2}, cls),
+        "cattrs": lambda: cattrs.structure({"x": 2}, cls),
     }
     with pytest.raises((ValueError, ExceptionGroup)) as caught:
         decoders[library]()
