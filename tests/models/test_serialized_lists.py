@@ -159,6 +159,19 @@ def test_lists_are_not_compared_without_a_serializer(monkeypatch):
     assert [one["password"] for one in written["items"]] == ["a", "b"]
 
 
+def test_secrets_of_items_that_refer_to_their_parent():
+    """When an excluded field of an item refers to the instance that holds it, it should write the items' secrets."""
+
+    class Replica(Database):
+        parent: Any = pydantic.Field(None, exclude=True)
+
+    instance = make("pydantic", items=(list[Replica], REQUIRED))(items=[Replica(host=h, password=h) for h in "ab"])
+    for item in instance.items:
+        item.parent = instance
+    written = dump(instance, exclude_none=False, is_read=False)
+    assert [(one["host"], one["password"]) for one in written["items"]] == [("a", "a"), ("b", "b")]
+
+
 class Database(pydantic.BaseModel):
     host: str
     password: pydantic.SecretStr

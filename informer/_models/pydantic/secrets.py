@@ -99,14 +99,18 @@ def _is_masked_secret(value: Any, written: Any, *, is_read: bool) -> bool:
     return written is value or written == str(value)
 
 
-def _model_classes(value: Any) -> Iterator[type]:
-    """Yield the class of each pydantic model in a value."""
-    if pydantic_schemas.is_model(type(value)):
-        yield type(value)
-        value = vars(value)
-    if isinstance(value, Mapping | list | tuple):
-        for item in value.values() if isinstance(value, Mapping) else value:
-            yield from _model_classes(item)
+def _model_classes(instance: Any) -> Iterator[type]:
+    """Yield the class of each pydantic model in an instance."""
+    pending = [instance]
+    seen: dict[int, Any] = {}  # An excluded field or a cached property may refer to a parent.
+    while pending:
+        value = pending.pop()
+        if pydantic_schemas.is_model(type(value)):
+            yield type(value)
+            value = vars(value)
+        if isinstance(value, Mapping | list | tuple) and id(value) not in seen:
+            seen[id(value)] = value
+            pending += value.values() if isinstance(value, Mapping) else value
 
 
 @lru_cache(1024)
