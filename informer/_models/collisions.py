@@ -25,6 +25,9 @@ _SMALL_BYTES = 2000  # no room for enough entries to matter, even if an object h
 _MAX_COMPARISONS = 1_000_000
 # Different hashes can still be chosen to probe the same slots. That is much cheaper, but only the length gives it away.
 _PAIRS_PER_COMPARISON = 400  # so one collection can have 20,000 entries
+# Distinct hashes below this share no slot once the table has that many, so only the first 22,000 entries can be slow.
+_PORTS = 65_536
+_MAX_COUNTED_PORTS = 10_000  # so an object can have four sets of all ports
 
 
 def can_collide(root: Position) -> bool:
@@ -41,7 +44,7 @@ def has_collisions(root: Position, raw: bytes) -> bool:
 
 
 def _comparisons(positions: Iterable[Position], raw: Raw) -> Iterator[int]:
-    """Yield the comparisons that each collection and each colliding entry may need, at or below one value."""
+    """Yield the comparisons that the entries of the sets and maps may need, at or below one value."""
     readers = {reader for position in positions for reader in readers_of(position)}
     bracket = bytes(memoryview(raw)[:1])
     if not readers or bracket not in {b"[", b"{"}:
@@ -52,26 +55,48 @@ def _comparisons(positions: Iterable[Position], raw: Raw) -> Iterator[int]:
             yield from _comparisons([inner for reader in readers for inner, _ in members_of(reader, step)], member)
 
     for read in (read for reader in readers for read in _entry_readers(reader, bracket)):
-        yield len(members) ** 2 // _PAIRS_PER_COMPARISON
         # There are few large items, and a recursive class would read them again at each level.
         small_items = (bytes(member) for member in members.values() if len(member) <= _SMALL_BYTES)
         yield from _comparisons_among(read, map(msgspec.json.encode, members) if bracket == b"{" else small_items)
 
 
 def _comparisons_among(read: _ReadEntry, entries: Iterable[bytes]) -> Iterator[int]:
+    """Yield the comparisons for each entry of one collection: with those of its hash, and for the collection's length."""
     by_hash: dict[int, list[object]] = {}
+    length = 0
+    paid_for_length = 0
+    are_distinct_ports = True
     for entry in entries:
-        try:
-            value = read(entry)
-            others = by_hash.setdefault(hash(value), [])
-        except OverBudgetError:
-            raise  # the object's own budget; `Reader` reports that
-        except Exception:  # noqa: BLE001, S112 - the reader reports it, but pydantic still adds the later entries
+        value = _read_hashable(read, entry)
+        if isinstance(value, str):  # such as a string with a pattern or a validator
+            yield 1
             continue
+        digest = hash(value)
+        others = by_hash.setdefault(digest, [])
         if len(others) > 1:
             yield len(others)
+        if others or not 0 <= digest < _PORTS:
+            are_distinct_ports = False
         if value not in others:
             others.append(value)
+
+        length += 1
+        counted = min(length, _MAX_COUNTED_PORTS) if are_distinct_ports else length
+        due = counted**2 // _PAIRS_PER_COMPARISON
+        yield due - paid_for_length
+        paid_for_length = due
+
+
+def _read_hashable(read: _ReadEntry, entry: bytes) -> object:
+    """Return the value of an entry, or None if it is invalid."""
+    try:
+        value = read(entry)
+        hash(value)
+    except OverBudgetError:
+        raise  # the object's own budget; `Reader` reports that
+    except Exception:  # noqa: BLE001 - the reader reports it, but pydantic still adds the later entries
+        return None
+    return value
 
 
 def _entry_readers(position: Position, bracket: bytes) -> Sequence[_ReadEntry]:

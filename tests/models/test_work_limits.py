@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 from unittest import mock
 from uuid import UUID
 
+import msgspec
 import pytest
 
 from informer import Quantity
@@ -62,13 +63,14 @@ def test_colliding_hashes_are_refused(library, hint, value):
 @pytest.mark.parametrize(
     ("hint", "value", "length"),
     [
-        (set[int], [*range(20_000)], 20_000),
+        (set[int], [*range(65_536)], 65_536),
+        (set[int], [*range(100_000, 120_000)], 20_000),
         (set[Quantity], ["1Gi", "1024Mi"] * 2000, 1),
         (frozenset[Port], [{"number": 80, "name": f"http-{n}"} for n in range(2000)], 1),
         (dict[int, str], dict.fromkeys(range(4096), "vlan"), 4096),
         (list[int], SAME_HASH, 2000),
     ],
-    ids=["ports", "equal quantities", "equal classes", "keys", "list"],
+    ids=["ports", "numbers", "equal quantities", "equal classes", "keys", "list"],
 )
 def test_large_sets_and_maps_are_read(library, hint, value, length):
     """When a large collection has distinct hashes or equal entries, or is a list, it should be read."""
@@ -80,10 +82,32 @@ def test_large_sets_and_maps_are_read(library, hint, value, length):
 @each_library
 def test_length_of_sets_and_maps_of_numbers_is_limited(library):
     """When numbers are so many that they could be chosen to probe the same slots, it should refuse them unread."""
-    assert_refused(problems(library, set[int], [*range(20_001)]), COLLISIONS)
-    assert_refused(problems(library, list[dict[int, int]], [dict.fromkeys(range(15_000), 1)] * 2), COLLISIONS)
+    assert_refused(problems(library, set[int], [*range(50_000, 70_001)]), COLLISIONS)
+    assert_refused(problems(library, set[int], [*range(20_000), 80]), COLLISIONS)
+    assert_refused(problems(library, list[dict[int, int]], [dict.fromkeys(range(60_000, 75_000), 1)] * 2), COLLISIONS)
     assert not problems(library, list[set[int]], [[*range(1000)]] * 30)
     assert not problems(library, set[str], [*map(str, range(20_001))])
+
+
+def test_sets_of_ports_share_a_limit():
+    """When an object has several large sets of ports, it should read four and refuse five."""
+    ports = [*range(21_000)]
+    assert not problems("attrs", list[set[int]], [ports] * 4)
+    assert_refused(problems("attrs", list[set[int]], [ports] * 5), COLLISIONS)
+
+
+@pytest.mark.parametrize(
+    ("library", "name"),
+    [
+        ("attrs", Annotated[str, msgspec.Meta(max_length=63)]),
+        ("pydantic", Annotated[str, pydantic.AfterValidator(lambda name: name.lower())]),
+    ],
+)
+def test_length_of_sets_and_maps_of_validated_strings_is_not_limited(library, name):
+    """When the entries are strings with a constraint or a validator, it should read more than 20,000 of them."""
+    names = [f"n{n}" for n in range(20_001)]
+    assert not problems(library, set[name], names)
+    assert not problems(library, dict[name, int], dict.fromkeys(names, 1))
 
 
 @each_library
