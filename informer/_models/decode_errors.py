@@ -26,6 +26,7 @@ type Decode = Callable[[bytes], object]
 _OUR_PACKAGE = __name__.partition(".")[0]
 _MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason
 _MAX_PYDANTIC_ERRORS = 1_000_000  # listing them takes 400 MB
+TOO_MANY_ERRORS_TYPE = "too_many_errors"
 _TOO_MANY_ERRORS = "pydantic has found more than 1,000,000 errors, which are too many to locate"
 _MISSING = "required and missing"
 _ONLY_A_PART = "the path is relative to the part of the object that the decode function validates"
@@ -319,7 +320,7 @@ def pydantic_errors(error: Any) -> list[Any]:
     if not type(error).__module__.startswith("pydantic_core"):
         return [*error.errors()]
     if error.error_count() > _MAX_PYDANTIC_ERRORS:
-        return [{"type": "too_many_errors", "loc": (), "msg": _TOO_MANY_ERRORS, "input": None}]
+        return [{"type": TOO_MANY_ERRORS_TYPE, "loc": (), "msg": _TOO_MANY_ERRORS, "input": None}]
     entries: list[Any] = error.errors(include_url=False)
     return entries
 

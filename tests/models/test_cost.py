@@ -157,6 +157,13 @@ def test_too_many_errors_of_pydantic_are_not_listed(as_model, monkeypatch):
     assert len(validate(holding([1] * 10))[1]) == 10
 
 
+def test_too_many_errors_of_strict_mode_do_not_allow_coercion(monkeypatch):
+    """When only strict mode rejects the values, with too many errors to list, it should not accept them coerced."""
+    monkeypatch.setattr(decode_errors, "_MAX_PYDANTIC_ERRORS", 10)
+    (problem,) = problems("pydantic", list[int], ["1"] * 11)
+    assert problem.reason.startswith("pydantic has found more than")
+
+
 @pytest.mark.parametrize(("hint", "item"), [(list[str], 1), (list[int], "a")])
 def test_pydantic_validates_a_large_invalid_object_once(hint, item):
     """When pydantic rejects an item of a large object, it should not validate the object again to find more."""

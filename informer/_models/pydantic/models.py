@@ -195,6 +195,8 @@ class PydanticShape(Shape):
     ) -> list[ErrorDetails]:
         """Add an error for each suspect that strict mode rejects. The others were converted by the class's own code."""
         _, strict_errors = self._validate(normalized, strict=True)
+        if strict_errors and strict_errors[0]["type"] == decode_errors.TOO_MANY_ERRORS_TYPE:
+            return errors or strict_errors  # any suspect may be among them
         strict_errors = strict_errors[:MAX_SUSPECTS]
         reported = {error["loc"] for error in errors}
         added = [error for error in strict_errors if error["loc"] not in reported and _is_about(error, suspects)]
