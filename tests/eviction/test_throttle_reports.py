@@ -171,3 +171,13 @@ def test_gauge_can_be_scraped_by_name(name):
     EvictionThrottle(registry=registry)
     lines = generate_latest(registry.restricted_registry([name])).decode().splitlines()
     assert {line.split()[2] for line in lines if line.startswith("# TYPE")} == {name}
+
+
+def test_delay_and_deadline_last_until_their_last_millisecond(throttle, clock):
+    """When a millisecond of a delay and of a deadline remains, it should deny the node and report no timeout."""
+    deadline = Deadline.since(START, 30, now=START, clock=clock)
+    throttle.attempt("n1", blocked)
+    clock.advance(29.999)
+    assert (throttle.peek("n1") is None, throttle.timed_out("n1", deadline)) == (False, False)
+    clock.advance(0.001)
+    assert (throttle.peek("n1") is None, throttle.timed_out("n1", deadline)) == (True, True)
