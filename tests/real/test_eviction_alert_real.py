@@ -166,8 +166,10 @@ async def test_alert_fires_for_a_rejected_cordon_and_ends_without_the_policy(
     async def are_drained(*nodes: str) -> bool:
         return all([drained_condition(await core.get(NODES, node)).get("status") == "True" for node in nodes])
 
+    program = example("maintenance")
+    program.SINCE += "-of-the-alert"  # Otherwise it and the operators of other tests would release each other's nodes.
     with prometheus(registry, tmp_path) as url:
-        async with running(example("maintenance").run(manager, resource)):
+        async with running(program.run(manager, resource)):
             began = time.monotonic()
             spec = {"nodeSelector": labels, "drainTimeout": "1h"}
             await core.create(resource, {"metadata": {"name": "blue", "namespace": pool.namespace}, "spec": spec})

@@ -47,8 +47,8 @@ async def test_invalid_known_bad_and_blocked_pools_do_not_hold_up_the_others(
     async def is_empty(name: str) -> bool:
         return not await pool.pods(nodes[name])
 
-    async def is_logged(text: str) -> bool:
-        return any(text in record.getMessage() for record in caplog.records if record.name in LOGGERS)
+    async def is_logged(pattern: str) -> bool:
+        return any(re.search(pattern, record.getMessage()) for record in caplog.records if record.name in LOGGERS)
 
     async def cordoned() -> list[str]:
         return [name for name in names if (await core.get(NODES, nodes[name]))["spec"].get("unschedulable")]
@@ -63,7 +63,7 @@ async def test_invalid_known_bad_and_blocked_pools_do_not_hold_up_the_others(
             await core.shell(filled_in(command))
             await core.patch(resource, blocked, {"spec": {"nodeDrainTimeout": "1s"}}, namespace=pool.namespace)
             await wait_until(partial(is_empty, typo))
-            await wait_until(partial(is_logged, f"{nodes[blocked]}: timed out"))
+            await wait_until(partial(is_logged, f"{nodes[blocked]}: .*time is up"))
         assert await cordoned() == [free, blocked, typo]
         assert [name for name in names if not await is_empty(name)] == [blocked, excluded]
     finally:
