@@ -1,3 +1,4 @@
+import itertools
 import logging
 from datetime import UTC, datetime
 
@@ -93,10 +94,14 @@ class AnyCourse(RuleBasedStateMachine):
         waiting = {key for key, old in self.rig.entries.items() if old.terminating and key not in self.words()}
         before = len(self.rig.written)
         self.rig.look(at_most, reminders=reminders)
-        named = [key for _, key, event in self.rig.written[before:] if event in {"first", "reminder"}]
-        first_others = [self.rig.entries[key].terminating for key in named]
-        assert first_others == sorted(first_others, reverse=True), "terminating ones go first"
-        assert not waiting - set(named) or all(first_others)
+        named = {key: event for _, key, event in self.rig.written[before:] if event in {"first", "reminder"}}
+        lines = [(self.rig.entries[key].terminating, event) for key, event in named.items()]
+        for earlier, later in itertools.combinations(lines, 2):
+            if later[0] and not earlier[0]:
+                assert (earlier[1], later[1]) == ("first", "reminder"), (
+                    "only news precedes a terminating one's reminder"
+                )
+        assert not waiting - named.keys() or all(terminating for terminating, _ in lines)
 
     def words(self) -> dict[str, str]:
         """The last word about each object."""
