@@ -43,7 +43,9 @@ def test_all_imports_may_be_lazy() -> None:
     run("late_api_class_watch_and_stream_work", options=("-X", "lazy_imports=all"))
 
 
-@pytest.mark.skipif(not find_spec("kubernetes_asyncio.dynamic"), reason="this release has no dynamic client")
+@pytest.mark.skipif(
+    not find_spec("kubernetes_asyncio.dynamic"), reason="this release of kubernetes-asyncio has no dynamic client"
+)
 def test_dynamic_client_works(tmp_path: Path) -> None:
     """When a program imports the dynamic client after the library has connected, it should read an object."""
     run("dynamic_client_works", str(tmp_path / "discovery.json"))

@@ -58,6 +58,8 @@ def test_attribute_may_have_the_name_of_a_lazily_imported_type(define, definitio
 def test_class_variable_may_need_a_missing_import(define):
     """When only a ClassVar needs an import that fails, it should still find the type that an attribute hides."""
     window = define("@attrs.define\nclass Window:", "cached: ClassVar[Frame]", "date: Optional[date] = None")
+    if len(window.__attrs_attrs__) == 2:
+        pytest.skip("attrs 26 is not installed, and older releases take this ClassVar for a field")
     assert read(window, {"date": "2030-01-31"}).date.isoformat() == "2030-01-31"
 
 

@@ -4,6 +4,8 @@ from typing import TypedDict
 
 import pytest
 
+pytest.importorskip("pydantic")
+
 from informer import ApiError
 from tests.models.reading import REQUIRED, make
 from tests.models.test_cleared_status import FAILED, clear_error, each_kind, site_with
