@@ -18,7 +18,7 @@ from string import ascii_lowercase, ascii_uppercase
 from urllib.parse import quote, quote_plus
 
 from informer._core.quoting import MASK, may_quote, random_words
-from informer._core.search_budget import Budget
+from informer._core.work_budget import WorkBudget
 
 MIN_CHARACTERS = 4  # a shorter string would match a part of almost any reason
 MIN_PHRASE_CHARACTERS = 10  # a shorter phrase, such as "the port", is a coincidence
@@ -55,7 +55,7 @@ class HiddenStrings:
     """
 
     def __init__(
-        self, texts: Iterable[str], budget: Budget, shown: Container[str] = (), masked_words: Collection[str] = ()
+        self, texts: Iterable[str], budget: WorkBudget, shown: Container[str] = (), masked_words: Collection[str] = ()
     ) -> None:
         self._budget = budget
         self._shown = shown
@@ -131,7 +131,7 @@ def spellings_of(text: str) -> set[str]:
     return {json.dumps(form.strip())[1:-1].replace(r"\"", '"').replace(r"\\", "\\") for form in forms}
 
 
-def _with_gaps(spellings: Collection[str], words: Collection[str], budget: Budget) -> Iterator[str]:
+def _with_gaps(spellings: Collection[str], words: Collection[str], budget: WorkBudget) -> Iterator[str]:
     """Yield what `without_word` leaves of each spelling that contains one of the words."""
     for word in words:
         for spelling in spellings:

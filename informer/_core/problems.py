@@ -13,7 +13,7 @@ from informer._core.constant_reasons import constant, declare_safe, is_declared_
 from informer._core.credential_patterns import mask_credentials, mask_url_tokens
 from informer._core.masking import HiddenStrings, without_word
 from informer._core.quoting import MASK, may_be_password, may_quote_key, placeholder, quote_json, stripped, unquoted
-from informer._core.search_budget import NOT_SEARCHED, Budget, OverBudgetError
+from informer._core.work_budget import NOT_SEARCHED, OverBudgetError, WorkBudget
 
 type Path = tuple[str | int, ...]
 type JsonType = Literal["string", "integer", "number", "boolean", "array", "object"]
@@ -238,7 +238,7 @@ def _without_value(reason: str, hidden: str) -> str:
     if is_of_library(reason):  # it quotes nothing, and a gap in it would reveal the value
         return reason
     # An object can have a hundred such values. Together, their budgets grow only with the size of the object.
-    budget = Budget(_STEPS_FOR_VALUE + len(hidden.encode(errors="replace")) // 3)
+    budget = WorkBudget(_STEPS_FOR_VALUE + len(hidden.encode(errors="replace")) // 3)
     try:
         return HiddenStrings([hidden], budget).mask(reason)
     except OverBudgetError:

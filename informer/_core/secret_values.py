@@ -10,7 +10,7 @@ from informer._core.constant_reasons import is_constant
 from informer._core.masking import MIN_CHARACTERS, spellings_of, steps_to_spell
 from informer._core.problems import QUOTES_A_SECRET, SECRET_REASON, Path, Problem, as_secret, concealed, masked_step
 from informer._core.quoting import MASK
-from informer._core.search_budget import Budget, OverBudgetError
+from informer._core.work_budget import OverBudgetError, WorkBudget
 
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
@@ -38,7 +38,7 @@ def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, A
         values.append(value)
     search = None
     with suppress(OverBudgetError):
-        search = _Search(values, Budget(_STEPS))
+        search = _Search(values, WorkBudget(_STEPS))
 
     def may_quote(reason: str) -> bool:
         if search is not None:
@@ -64,7 +64,7 @@ class _Search:
     the text on each side of a mask is searched for the other end.
     """
 
-    def __init__(self, values: list[Any], budget: Budget) -> None:
+    def __init__(self, values: list[Any], budget: WorkBudget) -> None:
         texts = {text for text in map(str.strip, _strings(values, budget)) if len(text) >= MIN_CHARACTERS}
         budget.spend(steps=sum(map(steps_to_spell, texts)))
         spellings = {spelling for text in texts for spelling in spellings_of(text)}
@@ -94,7 +94,7 @@ class _Search:
         )
 
 
-def _strings(value: Any, budget: Budget) -> Iterator[str]:
+def _strings(value: Any, budget: WorkBudget) -> Iterator[str]:
     if isinstance(value, dict | list):
         budget.spend(steps=len(value))
         for inner in value.values() if isinstance(value, dict) else value:

@@ -6,7 +6,7 @@ Judging every string of an object would cost many times as much as the rest of a
 2. `_scalars_with` descends only into those parts of the undecoded JSON that have such a trace. Usually none has.
 3. `_classified` divides what was found by whether it may be quoted. The rest is masked, except for `stored_copies`.
 
-Steps 2 and 3 spend from one `Budget`. If that runs out, each text that may quote the object is hidden as a whole.
+Steps 2 and 3 spend from one `WorkBudget`. If that runs out, each text that may quote the object is hidden as a whole.
 """
 
 import base64
@@ -33,7 +33,7 @@ from informer._core.problems import (
     excerpt,
 )
 from informer._core.quoting import MASK, may_quote, may_quote_key, stripped, unquoted
-from informer._core.search_budget import NOT_SEARCHED, Budget, OverBudgetError
+from informer._core.work_budget import NOT_SEARCHED, OverBudgetError, WorkBudget
 from informer._degraded import stored_copies
 from informer._degraded.stored_copies import Validate
 
@@ -107,7 +107,7 @@ def _without_unquoted_status(
     if status is None:
         return raw
     with suppress(OverBudgetError):  # then the status is assumed to have a trace
-        if _OVER_BUDGET not in status and not _traces_in(status, traces, Budget(_STEPS_FOR_STATUS)):
+        if _OVER_BUDGET not in status and not _traces_in(status, traces, WorkBudget(_STEPS_FOR_STATUS)):
             return raw
     emptied = fields.replaced(raw, ("status",), b"{}")
     is_affordable = stored_copies.steps_to_validate(emptied) <= _STEPS_WITHOUT_STATUS
@@ -130,7 +130,7 @@ def _search(
     # Stored reasons may be what exceeded the budget. If they came back now, the operator would write for ever.
     if _OVER_BUDGET in raw:
         raise OverBudgetError
-    budget = Budget(_STEPS)
+    budget = WorkBudget(_STEPS)
     found = [*_scalars_with(traces, raw, (), budget)]
     if not found:
         return {}
@@ -199,7 +199,9 @@ def _in_base64(text: bytes) -> Iterator[bytes]:
             yield base64.b64encode(part)
 
 
-def _scalars_with(traces: Collection[bytes], raw: bytes, path: Path, budget: Budget) -> Iterator[tuple[Path, bytes]]:
+def _scalars_with(
+    traces: Collection[bytes], raw: bytes, path: Path, budget: WorkBudget
+) -> Iterator[tuple[Path, bytes]]:
     """Yield the path and the JSON of each scalar that has a trace, and of the keys that have one, with empty JSON."""
     traces = _traces_in(raw, traces, budget)
     if not traces:
@@ -221,13 +223,13 @@ def _scalars_with(traces: Collection[bytes], raw: bytes, path: Path, budget: Bud
         yield from _scalars_with(traces, member, (*path, step), budget)
 
 
-def _traces_in(raw: bytes, traces: Collection[bytes], budget: Budget) -> list[bytes]:
+def _traces_in(raw: bytes, traces: Collection[bytes], budget: WorkBudget) -> list[bytes]:
     budget.spend_on_search(len(traces), len(raw))
     folded = raw.lower()
     return [trace for trace in traces if trace in folded and not _is_only_in_names(trace, folded, budget)]
 
 
-def _is_only_in_names(trace: bytes, folded: bytes, budget: Budget) -> bool:
+def _is_only_in_names(trace: bytes, folded: bytes, budget: WorkBudget) -> bool:
     """Return whether a word occurs only as the name of a field, as `name` may in each item of a long list."""
     count = folded.count(trace)
     budget.spend(steps=1 + count // 5, scanned=2 * len(folded))

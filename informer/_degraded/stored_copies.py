@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from informer._core.problems import Path, Problem
 from informer._core.quoting import MASK, is_secret_field, may_quote, may_quote_key
-from informer._core.search_budget import Budget, OverBudgetError
+from informer._core.work_budget import OverBudgetError, WorkBudget
 
 type Validate = Callable[[bytes], Iterable[Problem]]
 
@@ -51,7 +51,7 @@ class Trials:
         candidates: Mapping[bytes, Candidate],
         raw: bytes,
         validate: Validate,
-        budget: Budget,
+        budget: WorkBudget,
         *,
         problem_count: int,
     ) -> None:

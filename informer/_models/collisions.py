@@ -11,7 +11,7 @@ from itertools import accumulate
 import msgspec
 from msgspec import Raw
 
-from informer._core.search_budget import OverBudgetError
+from informer._core.work_budget import OverBudgetError
 from informer._models import leaves
 from informer._models.expected import LazyProblem
 from informer._models.pydantic.nodes import Node

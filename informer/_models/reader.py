@@ -21,7 +21,7 @@ from informer._core.constant_reasons import constant
 from informer._core.objects import KubeObject
 from informer._core.problems import Problem, first_findings
 from informer._core.resource import Resource, built_in_kind
-from informer._core.search_budget import OverBudgetError
+from informer._core.work_budget import OverBudgetError
 from informer._models import collisions, leaves, work
 from informer._models.classes import is_generated
 from informer._models.expected import LazyProblem

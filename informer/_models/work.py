@@ -7,18 +7,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from informer._core.search_budget import Budget
+from informer._core.work_budget import WorkBudget
 
 MAX_STEPS = 20_000_000
 _STEPS_PER_BYTE = 13  # for an object of more than 1.5 MB; only a union takes more
 
-budget: ContextVar[Budget | None] = ContextVar("budget of the object that is being read", default=None)
+budget: ContextVar[WorkBudget | None] = ContextVar("budget of the object that is being read", default=None)
 
 
 @contextmanager
 def limited(raw: bytes, share: float = 1) -> Iterator[None]:
     """Give a block the budget for an object, or a share of it. `spend` raises `OverBudgetError` once it is used up."""
-    token = budget.set(Budget(int(share * max(MAX_STEPS, _STEPS_PER_BYTE * len(raw)))))
+    token = budget.set(WorkBudget(int(share * max(MAX_STEPS, _STEPS_PER_BYTE * len(raw)))))
     try:
         yield
     finally:

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from informer._core.search_budget import NOT_SEARCHED
+from informer._core.work_budget import NOT_SEARCHED
 from informer.resources import LEASES
 from tests.bench.growth_cases import long_names
 from tests.docs.pages import ROOT

@@ -8,8 +8,8 @@ import yaml
 from informer import Problem, checks, safe_reason
 from informer._core.credential_patterns import mask_credentials
 from informer._core.problems import QUOTES_A_SECRET
-from informer._core.search_budget import NOT_SEARCHED
 from informer._core.secret_values import without_secrets
+from informer._core.work_budget import NOT_SEARCHED
 from tests.bench.growth_cases import dangling_backends, long_names
 from tests.test_growth import Lines
 

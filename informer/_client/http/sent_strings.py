@@ -21,7 +21,7 @@ from informer._codec import raw_json
 from informer._core.masking import MIN_CHARACTERS, is_distinctive, without_word
 from informer._core.problems import Path
 from informer._core.quoting import MASK, may_quote, may_quote_key
-from informer._core.search_budget import Budget
+from informer._core.work_budget import WorkBudget
 
 # An explanation needs these, and they are often too long for `may_quote`.
 _PUBLIC_FIELD = re.compile(r"apiVersion|kind|name|namespace|image|resourceVersion|uid|\w{1,50}(?:Name|Image)")
@@ -76,7 +76,7 @@ class _Search:
 
     def __init__(self, texts: Sequence[str]) -> None:
         self.texts = [*texts]
-        self.budget = Budget()
+        self.budget = WorkBudget()
         self._all = "\n".join(texts)
         self._spellings: dict[str, list[str]] = {}
 

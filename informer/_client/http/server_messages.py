@@ -23,7 +23,7 @@ from informer._core.credential_patterns import mask_url_tokens
 from informer._core.errors import hide_credentials
 from informer._core.masking import MIN_CHARACTERS
 from informer._core.quoting import MASK, may_be_password, may_quote, may_quote_key, placeholder, unquoted
-from informer._core.search_budget import Budget
+from informer._core.work_budget import WorkBudget
 
 NOT_SHOWN = "(not shown: the resource is sensitive)"
 DENIAL = re.compile(r"denied (?:the )?request: ")  # by an admission webhook or an admission policy
@@ -126,7 +126,7 @@ def without_hidden_keys(status: Status) -> Status:
     status = replace(status, causes=tuple(_first_causes(status.causes)))
     if not keys:
         return status
-    budget = Budget()
+    budget = WorkBudget()
 
     def masked(text: str) -> str:
         budget.spend_on_search(len(keys), len(text))

@@ -8,7 +8,7 @@ from itertools import count
 
 from informer._client.http.sent_strings import Sent, without_sent_strings
 from informer._client.http.server_messages import NOT_SHOWN, one_line, without_values
-from informer._core.search_budget import NOT_SEARCHED, OverBudgetError
+from informer._core.work_budget import NOT_SEARCHED, OverBudgetError
 
 _log = logging.getLogger("informer.api")
 

@@ -20,7 +20,7 @@ from attrs import Factory, define
 from msgspec import Raw
 
 from informer._core.problems import MAX_PROBLEMS, Path, Problem
-from informer._core.search_budget import Budget
+from informer._core.work_budget import WorkBudget
 from informer._models import work
 from informer._models.expected import object_problem
 from informer._models.fast_path import RAW_NULL
@@ -66,7 +66,7 @@ class Normalizer:
     suspects: dict[Path, object] = Factory(dict)
     invalid_times: list[Problem] = Factory(list)
     missed_keys: list[MissedKey] = Factory(list)
-    _budget: Budget = Factory(lambda: work.budget.get() or Budget(work.MAX_STEPS))
+    _budget: WorkBudget = Factory(lambda: work.budget.get() or WorkBudget(work.MAX_STEPS))
 
     def normalize(self, node: Node, raw: Raw, path: Path, repeats: int = 1) -> Raw:
         """Return the normalized JSON of one value. It is encoded again only if something in it has changed.

@@ -23,7 +23,7 @@ from msgspec import Raw
 
 from informer._codec import fields as json_fields
 from informer._core.problems import MAX_PROBLEMS, Path, first_findings
-from informer._core.search_budget import OverBudgetError
+from informer._core.work_budget import OverBudgetError
 from informer._models import decode_errors, work
 from informer._models.classes import camel
 from informer._models.expected import LazyProblem, object_problem

@@ -6,7 +6,7 @@ import pytest
 
 from informer import ApiError
 from informer._client.http.single_request import Reply
-from informer._core.search_budget import NOT_SEARCHED
+from informer._core.work_budget import NOT_SEARCHED
 from informer.resources import CONFIG_MAPS
 from informer.testing import FakeApiServer, faults, match
 from tests.security.rejections import DENIED

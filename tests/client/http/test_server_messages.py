@@ -8,7 +8,7 @@ import pytest
 from informer._client.http.server_warnings import log_warnings
 from informer._client.http.single_request import Reply
 from informer._core.errors import ApiError
-from informer._core.search_budget import NOT_SEARCHED
+from informer._core.work_budget import NOT_SEARCHED
 from tests.security.rejections import DENIED, REJECTIONS, compact
 
 SECRET = "https://hooks.example.test/T0/hunter"

@@ -15,7 +15,7 @@ class OverBudgetError(Exception):
     """A search would need more work than its budget has left."""
 
 
-class Budget:
+class WorkBudget:
     """The work that a search may still do.
 
     A *step* is a few lines of Python, or about a microsecond. `bytes.find` scans about a thousand bytes in that time.
