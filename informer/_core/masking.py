@@ -60,11 +60,11 @@ class HiddenStrings:
         self._budget = budget
         self._shown = shown
         hidden = [text for text in texts if text not in shown]
-        budget.spend(steps=sum(map(steps_to_spell, hidden)))
+        budget.spend(sum(map(steps_to_spell, hidden)))
         spellings = {spelling.lower() for text in hidden for spelling in spellings_of(text)}
         self._with_gaps = {*_with_gaps(spellings, masked_words, budget)}
         spellings |= self._with_gaps
-        budget.spend(steps=sum(spelling.count(r"\n") for spelling in spellings) // 4)
+        budget.spend(2.5 * sum(spelling.count(r"\n") for spelling in spellings))
         lines = {line.strip() for spelling in spellings for line in spelling.split(r"\n")}
         self._wholes = spellings | lines
         self._all = "\n".join(spellings)
@@ -76,13 +76,13 @@ class HiddenStrings:
         return "".join(parts)
 
     def _mask_part(self, text: str) -> str:
-        self._budget.spend(steps=len(text) // 2)
+        self._budget.spend(5 * len(text))
         self._budget.spend_on_search(len(self._wholes), len(text))
         folded = text.lower()
         begun = [whole for whole in self._wholes if whole[:MIN_PHRASE_CHARACTERS] in folded and is_distinctive(whole)]
         # A spelling without its gap would match only up to the gap, so the other goes first.
         for whole in sorted(begun, key=lambda whole: (whole not in self._with_gaps, -len(whole), whole)):
-            self._budget.spend(steps=2 + 3 * text.lower().count(whole[:MIN_PHRASE_CHARACTERS]))
+            self._budget.spend(20 + 30 * text.lower().count(whole[:MIN_PHRASE_CHARACTERS]))
             text = _mask_whole(text, whole)
         characters = [*text]
         for piece, (start, end) in pieces(text):
@@ -100,7 +100,7 @@ class HiddenStrings:
             return False
         if folded.isalpha() and may_quote(piece):
             # `KeyError: 'port'` does not quote `--port=80`. An ordinary word counts only where a password would be.
-            self._budget.spend(steps=300, scanned=30 * len(self._all))  # compiling the pattern, and running it
+            self._budget.spend_on_scan(30 * len(self._all), steps=3000)  # compiling the pattern, and running it
             return re.search(rf"{_LOGIN_PREFIX}{folded}(?![a-z])|:{folded}@", self._all) is not None
         return True
 
@@ -137,13 +137,13 @@ def _with_gaps(spellings: Collection[str], words: Collection[str], budget: WorkB
         for spelling in spellings:
             budget.spend_on_search(1, len(spelling))
             if count := spelling.count(word):
-                budget.spend(steps=count + len(spelling) // 10)
+                budget.spend(10 * count + len(spelling))
                 yield without_word(spelling, word)
 
 
 def steps_to_spell(text: str) -> int:
     """Return what `spellings_of` costs."""
-    return 20 + len(text.encode(errors="replace")) // 12
+    return 200 + 10 * (len(text.encode(errors="replace")) // 12)
 
 
 def without_word(text: str, word: str) -> str:

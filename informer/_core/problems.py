@@ -51,7 +51,7 @@ MORE_PROBLEMS = constant("and more problems")
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
 _SEARCHED_CHARACTERS = 4000
-_STEPS_FOR_VALUE = 1500
+_STEPS_FOR_VALUE = 15_000
 
 
 def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
@@ -238,7 +238,7 @@ def _without_value(reason: str, hidden: str) -> str:
     if is_of_library(reason):  # it quotes nothing, and a gap in it would reveal the value
         return reason
     # An object can have a hundred such values. Together, their budgets grow only with the size of the object.
-    budget = WorkBudget(_STEPS_FOR_VALUE + len(hidden.encode(errors="replace")) // 3)
+    budget = WorkBudget(_STEPS_FOR_VALUE + 10 * len(hidden.encode(errors="replace")) // 3)
     try:
         return HiddenStrings([hidden], budget).mask(reason)
     except OverBudgetError:

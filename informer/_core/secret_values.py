@@ -15,7 +15,7 @@ from informer._core.work_budget import OverBudgetError, WorkBudget
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
 _LENGTHS = range(MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
-_STEPS = 200_000  # enough for 9,000 short secrets, or for one that fills an object
+_STEPS = 2_000_000  # enough for 9,000 short secrets, or for one that fills an object
 
 
 def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, Any]]) -> list[Problem]:
@@ -66,7 +66,7 @@ class _Search:
 
     def __init__(self, values: list[Any], budget: WorkBudget) -> None:
         texts = {text for text in map(str.strip, _strings(values, budget)) if len(text) >= MIN_CHARACTERS}
-        budget.spend(steps=sum(map(steps_to_spell, texts)))
+        budget.spend(sum(map(steps_to_spell, texts)))
         spellings = {spelling for text in texts for spelling in spellings_of(text)}
         self._budget = budget
         self._size = sum(len(spelling) + 100 for spelling in spellings)
@@ -77,7 +77,7 @@ class _Search:
     def may_quote(self, reason: str) -> bool:
         if not self._heads:
             return False
-        self._budget.spend(scanned=reason.count(MASK) * self._size)
+        self._budget.spend_on_scan(reason.count(MASK) * self._size)
         if f"{MASK}@" in reason or not self._heads.isdisjoint(_substrings(reason)):
             return True
         sides = pairwise(reason.split(MASK))
@@ -96,7 +96,7 @@ class _Search:
 
 def _strings(value: Any, budget: WorkBudget) -> Iterator[str]:
     if isinstance(value, dict | list):
-        budget.spend(steps=len(value))
+        budget.spend(10 * len(value))
         for inner in value.values() if isinstance(value, dict) else value:
             yield from _strings(inner, budget)
     elif value is not None and not isinstance(value, bool):

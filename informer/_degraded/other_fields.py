@@ -44,9 +44,9 @@ _IF_NOT_SEARCHED = {"reason": NOT_SEARCHED, "expected": "", "no_command": "use k
 _OVER_BUDGET = (
     b"there is too much to search"  # a part of `NOT_SEARCHED`, because an operator may truncate what it stores
 )
-_STEPS = 600_000  # enough for a word that occurs in each of 20,000 items
-_STEPS_FOR_STATUS = 10_000  # they can only save one validation
-_STEPS_WITHOUT_STATUS = 1_000_000  # for that validation, which is enough for 1 MB in 30,000 nested objects
+_STEPS = 6_000_000  # enough for a word that occurs in each of 20,000 items
+_STEPS_FOR_STATUS = 100_000  # they can only save one validation
+_STEPS_WITHOUT_STATUS = 10_000_000  # for that validation, which is enough for 1 MB in 30,000 nested objects
 _NAME_CHARACTERS = 400  # more than a name has, even if each character is escaped
 _MAX_DEPTH = 32  # each level reads its JSON again
 # Letters and digits, which JSON and a repr spell alike. The other alternatives skip an escape.
@@ -206,7 +206,7 @@ def _scalars_with(
     traces = _traces_in(raw, traces, budget)
     if not traces:
         return
-    budget.spend(steps=5, scanned=5 * len(raw))  # for splitting it, or for classifying it
+    budget.spend_on_scan(5 * len(raw), steps=50)  # for splitting it, or for classifying it
     members: Mapping[str, bytes] | Sequence[bytes] | None = None
     if raw.startswith((b"{", b"[")) and len(path) < _MAX_DEPTH:
         with suppress(ValueError):
@@ -214,7 +214,7 @@ def _scalars_with(
     if members is None:  # JSON that is not split counts as one string, and is therefore hidden
         yield path, raw
         return
-    budget.spend(steps=2 * len(members))
+    budget.spend(20 * len(members))
     for step, member in members.items() if isinstance(members, Mapping) else enumerate(members):
         if step in _COPIES:
             continue
@@ -232,7 +232,7 @@ def _traces_in(raw: bytes, traces: Collection[bytes], budget: WorkBudget) -> lis
 def _is_only_in_names(trace: bytes, folded: bytes, budget: WorkBudget) -> bool:
     """Return whether a word occurs only as the name of a field, as `name` may in each item of a long list."""
     count = folded.count(trace)
-    budget.spend(steps=1 + count // 5, scanned=2 * len(folded))
+    budget.spend_on_scan(2 * len(folded), steps=10 + 10 * (count // 5))
     if trace.isalpha():
         return count == folded.count(b'"%b":' % trace)
     return trace.startswith(b'"') and all(map(_REST_OF_KEY.match, folded.split(trace)[1:]))

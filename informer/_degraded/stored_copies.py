@@ -18,7 +18,7 @@ from informer._core.work_budget import OverBudgetError, WorkBudget
 type Validate = Callable[[bytes], Iterable[Problem]]
 
 _MAX_TRIALS = 20  # enough to find one string among hundreds
-_STEPS_PER_PROBLEM = 250
+_STEPS_PER_PROBLEM = 2500
 _STRING = re.compile(rb'("(?:[^"\\]++|\\.)*+")')
 
 
@@ -58,7 +58,7 @@ class Trials:
         self._validate = validate
         self._budget = budget
         self._steps_per_trial = steps_to_validate(raw) + _STEPS_PER_PROBLEM * problem_count
-        budget.spend(steps=sum(map(steps_to_validate, candidates)), scanned=50 * len(raw))
+        budget.spend_on_scan(50 * len(raw), steps=sum(map(steps_to_validate, candidates)))
         self._parts = _STRING.split(raw)
         self._texts = {literal: candidates[literal].text for literal in candidates.keys() & self._parts[1::2]}
         self._stand_ins = {literal: json.dumps(_stand_in(*candidates[literal])).encode() for literal in self._texts}
@@ -89,7 +89,7 @@ class Trials:
             if not groups:
                 break
             group = groups.pop()
-            self._budget.spend(steps=self._steps_per_trial)
+            self._budget.spend(self._steps_per_trial)
             tried = self._cleared.union(group)
             changed = b"".join([self._stand_ins[part] if part in tried else part for part in self._parts])
             if still_has(problems, changed, self._validate):
@@ -108,7 +108,7 @@ def still_has(problems: Iterable[Problem], changed: bytes, validate: Validate) -
 
 def steps_to_validate(raw: bytes) -> int:
     """Estimate the work of decoding and checking some JSON, from its size and its numbers of values and containers."""
-    return len(raw) // 5 + 4 * raw.count(b",") + 15 * (raw.count(b"{") + raw.count(b"["))
+    return 2 * len(raw) + 40 * raw.count(b",") + 150 * (raw.count(b"{") + raw.count(b"["))
 
 
 def _wordings(problems: Iterable[Problem]) -> set[tuple[str, ...]]:

@@ -17,6 +17,7 @@ from informer._codec.raw_json import DECODE_ERRORS
 from informer._core.problems import Path
 from informer._core.quoting import may_quote_key
 from informer._core.structural_schema import Schema
+from informer._core.work_budget import OverBudgetError
 from informer._diagnosis import conventions
 from informer._diagnosis.clues import Clues
 from informer.checks import _formats as formats
@@ -329,7 +330,7 @@ def text_stance(schema: Schema, text: str) -> Stance:
         return Stance.ASKS if text in schema["enum"] else Stance.REFUSES
     if openapi_formats.problem(schema.get("format", ""), text, "string"):
         return Stance.REFUSES
-    with suppress(KeyError, ValueError):
+    with suppress(KeyError, ValueError, OverBudgetError):
         if not patterns.compiled(schema["pattern"]).is_in(text):
             return Stance.REFUSES
         if patterns.compiled(f"^(?:{schema['pattern']})$").is_in(text):

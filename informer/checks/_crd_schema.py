@@ -27,7 +27,8 @@ from informer._core.objects import KubeObject
 from informer._core.problems import JSON_TYPES, MAX_PROBLEMS, JsonType, Path, Problem, are_plain, as_secret
 from informer._core.secret_values import without_secrets
 from informer._core.structural_schema import EMBEDDED, INT_OR_STRING, OBJECT_MEMBERS, PRESERVE, Schema
-from informer.checks._work_limit import Work, WorkLimitError
+from informer._core.work_budget import OverBudgetError
+from informer.checks._work_limit import Work
 lazy from informer.checks._pruning import Layout, prune_and_default
 lazy from informer.checks._schema_rules import Compiler, Rules, Violation, require_shapes, violations
 
@@ -53,7 +54,7 @@ class _Version(NamedTuple):
         problems needs them all. The batches grow, because each of them costs a search for passwords.
 
         Raises:
-            WorkLimitError: The object is too much work.
+            OverBudgetError: The object is too much work.
         """
         work = Work()
         prune_and_default(obj, self.layout, work)
@@ -132,7 +133,7 @@ class SchemaCheck:
             return
         try:
             yield from self._compiled[version].problems(value, fields.Values(obj.raw))
-        except WorkLimitError:
+        except OverBudgetError:
             yield Problem((), "", _TOO_MUCH_WORK, no_command="use kubectl edit")
 
     def _version_of(self, value: Mapping[str, Any]) -> str:

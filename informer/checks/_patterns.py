@@ -63,23 +63,23 @@ class Pattern:
         """Return whether the pattern matches anywhere in the string.
 
         Raises:
-            WorkLimitError: The search exceeds the limit, together with the `work` that was done for the same object.
+            OverBudgetError: The search exceeds the limit, together with the `work` that was done for the same object.
         """
         work = work or Work()
-        work.add(_COST_PER_LOOKUP * self._width * (len(text) + 3))
+        work.spend(_COST_PER_LOOKUP * self._width * (len(text) + 3))
         # Each result is paid for once per object. Otherwise the verdict would depend on what other objects have cached.
         characters, moves = work.paid_for[self]
         passed = 0  # the steps that have accepted the previous character
         before: _Side = "edge"
         for character in chain(text, [""]):
             if character not in characters:
-                work.add(_COST_PER_RESULT * (1 + len(self._readers)))
+                work.spend(_COST_PER_RESULT * (1 + len(self._readers)))
                 characters[character] = self._cached_classify(character)
             accepting, after = characters[character]
             move = (passed, before, after)
             if (waiting := moves.get(move)) is None:
                 waiting, visits = self._cached_follow(*move)
-                work.add(_COST_PER_RESULT + _COST_PER_VISIT * self._width * visits)
+                work.spend(_COST_PER_RESULT + _COST_PER_VISIT * self._width * visits)
                 if len(moves) == _CACHED_MOVES:
                     moves.clear()
                 moves[move] = waiting

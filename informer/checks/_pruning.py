@@ -99,7 +99,7 @@ def prune_and_default(value: Any, layout: Layout, work: Work) -> None:
     """Prune and default a value in place, as the API server does before it validates an object.
 
     Raises:
-        WorkLimitError: The value needs too many defaults.
+        OverBudgetError: The value needs too many defaults.
     """
     if layout is _UNTOUCHED:
         return
@@ -119,7 +119,7 @@ def prune_and_default(value: Any, layout: Layout, work: Work) -> None:
         for name in removed:
             del value[name]
         if layout.defaults:
-            work.add(_STEPS_PER_DEFAULT * len(layout.defaults))
+            work.spend(_STEPS_PER_DEFAULT * len(layout.defaults))
             for name, default in layout.defaults.items():
                 value.setdefault(name, default)
     elif type(value) is list:

@@ -108,7 +108,7 @@ def violations(rules: Rules, value: Any, work: Work) -> Iterator[Violation]:
     """Yield the violations of a JSON value.
 
     Raises:
-        WorkLimitError: The search is too much work.
+        OverBudgetError: The search is too much work.
     """
     for rule in rules[type(value)]:
         yield from rule(value, work)
@@ -201,7 +201,7 @@ def _each_member(members: Mapping[str, Rules], others: Rules) -> Rule:
     steps = max(map(_steps, [*members.values(), others]))
 
     def each_member(value: dict[str, Any], work: Work) -> Iterator[Violation]:
-        work.add(_STEPS_PER_RULE + steps * len(value))
+        work.spend(_STEPS_PER_RULE + steps * len(value))
         for name, member in value.items():
             for rule in members.get(name, others)[type(member)]:
                 for violation in rule(member, work):
@@ -214,7 +214,7 @@ def _each_item(rules: Rules) -> Rule:
     steps = _steps(rules)
 
     def each_item(value: list[Any], work: Work) -> Iterator[Violation]:
-        work.add(_STEPS_PER_RULE + steps * len(value))
+        work.spend(_STEPS_PER_RULE + steps * len(value))
         for index, item in enumerate(value):
             for rule in rules[type(item)]:
                 for violation in rule(item, work):
@@ -227,7 +227,7 @@ def _all_of(rules: Rules) -> Rule:
     steps = _steps(rules)
 
     def all_of(value: Any, work: Work) -> Iterator[Violation]:
-        work.add(steps)
+        work.spend(steps)
         return violations(rules, value, work)
 
     return all_of
@@ -239,7 +239,7 @@ def _counting(branches: Sequence[Rules], accepts: Callable[[Iterator[bool]], boo
     steps = _STEPS_PER_RULE + max(map(_steps, branches))
 
     def fits(rules: Rules, value: Any, work: Work) -> bool:
-        work.add(steps)
+        work.spend(steps)
         for rule in rules[type(value)]:
             for _ in rule(value, work):
                 return False
@@ -299,7 +299,7 @@ def _format(schema: Schema) -> _ClassRules:
     name, declared_type = schema.get("format", ""), schema.get("type", "")
 
     def has_format(value: str | float, work: Work) -> Iterable[Violation]:
-        work.add(_STEPS_PER_FORMAT + _STEPS_PER_CHARACTER * len(value) if isinstance(value, str) else _STEPS_PER_RULE)
+        work.spend(_STEPS_PER_FORMAT + _STEPS_PER_CHARACTER * len(value) if isinstance(value, str) else _STEPS_PER_RULE)
         reason = openapi_formats.problem(name, value, declared_type)
         return (Violation(reason, f"the format {name}"),) if reason else ()
 
@@ -351,7 +351,7 @@ def _required(schema: Schema) -> _ClassRules:
     }
 
     def has_required(value: dict[str, Any], work: Work) -> Iterable[Violation]:
-        work.add(len(failures))
+        work.spend(len(failures))
         return [failure for name, failure in failures.items() if name not in value]
 
     if failures:
@@ -381,7 +381,7 @@ def _list_type(schema: Schema) -> _ClassRules:
     reason = f"the same {'keys' if kind == 'map' else 'item'} twice"
 
     def has_no_duplicate(value: list[Any], work: Work) -> Iterator[Violation]:
-        work.add(len(value))
+        work.spend(len(value))
         seen: set[str] = set()
         for index, item in enumerate(value):
             if kind == "map" and not isinstance(item, dict):
@@ -398,7 +398,7 @@ def _list_type(schema: Schema) -> _ClassRules:
 def _identity(value: Any, work: Work) -> str:
     """Return a string that is the same for equal JSON. Unlike with integers, nobody can choose colliding hashes."""
     identity = repr(_ordered(value))
-    work.add(_STEPS_PER_RULE + len(identity))
+    work.spend(_STEPS_PER_RULE + len(identity))
     return identity
 
 

@@ -52,7 +52,7 @@ def without_sent_strings(texts: Sequence[str], sent: Sent) -> list[str]:
     keys = {*sent.path.split("/")}  # the body of a patch does not have the object's name
     for path, text in _strings(sent.body, keys):
         if found := search.spellings(text):
-            search.budget.spend(steps=3)
+            search.budget.spend(30)
             (public if _is_public(text, path, sensitive=sent.sensitive) else hidden).update(found)
     if hidden:
         public.update(key for key in search.found({key for key in keys if isinstance(key, str)}) if may_quote_key(key))
@@ -88,7 +88,7 @@ class _Search:
             quoted = encode_basestring(text)[1:-1]
             forms = {text.strip(), quoted, quoted.translate(_ESCAPED_BY_GO)}
             if len(text) > 2 * _EDGE_CHARACTERS and self.found({text[:_EDGE_CHARACTERS], text[-_EDGE_CHARACTERS:]}):
-                self.budget.spend(steps=20)
+                self.budget.spend(200)
                 forms |= {without_values(form) for form in forms}
             self._spellings[text] = [form for form in self.found(forms) if is_distinctive(form)]
         return self._spellings[text]
@@ -100,12 +100,12 @@ class _Search:
 
     def mask(self, hidden: str, public: set[str]) -> None:
         """Mask a string, except inside a public one, because a gap in a name would reveal a password that is a part of it."""
-        self.budget.spend(steps=len(self.texts), scanned=len(self._all) + sum(len(one) + 100 for one in public))
+        self.budget.spend_on_scan(len(self._all) + sum(len(one) + 100 for one in public), steps=10 * len(self.texts))
         names = "|".join(re.escape(one) for one in sorted(public, key=len, reverse=True) if hidden in one)
-        self.budget.spend(steps=len(names), scanned=len(names) * len(self._all))
+        self.budget.spend_on_scan(len(names) * len(self._all), steps=10 * len(names))
         for index, text in enumerate(self.texts):
             if hidden in text:
-                self.budget.spend(steps=2 * text.count(hidden), scanned=text.count(hidden) * len(text))
+                self.budget.spend_on_scan(text.count(hidden) * len(text), steps=20 * text.count(hidden))
                 parts = re.split(f"({names})", text) if names else [text]
                 parts[::2] = (_without(part, hidden) for part in parts[::2])
                 self.texts[index] = "".join(parts)
