@@ -38,10 +38,11 @@ async def connect(
         pods = await CoreV1Api(api).list_namespaced_pod(api.namespace)
     ```
 
-    Certificates from `-data` fields or from a plugin are stored in temporary files that only your user can read. With
-    most Linux builds of Python, the private key stays in memory. If no temporary directory is writable, the
-    certificates are loaded from memory, and a `WsApiClient` that is built from this client's `configuration` gets none
-    of them. Error trackers that record local variables, such as Sentry, do not receive your token.
+    Certificates from `-data` fields or from a plugin are stored in temporary files that only your user can read. A
+    process that is killed leaves them behind. On Linux, that does not include the private key, because its file has no
+    name. If no temporary directory is writable, the certificates are loaded from memory, and a `WsApiClient` that is
+    built from this client's `configuration` gets none of them. Error trackers that record local variables, such as
+    Sentry, do not receive your token.
 
     The TLS certificate of an OIDC issuer is verified against `idp-certificate-authority` or
     `idp-certificate-authority-data`. If neither is set, it is verified against the system's trust store.

@@ -160,13 +160,13 @@ class Tls:
     def _new_file(self, *, secret: bool) -> tuple[int, Path]:
         """Create a file that only this user can read, and return its descriptor and path.
 
-        A private key goes into an in-memory file where possible, so that a killed process leaves no key behind. A
+        On Linux, a private key goes into a file without a name, so that a killed process leaves no key behind. A
         certificate always gets a uniquely named file. Descriptor numbers are reused, so otherwise the paths in an
         outdated `Configuration` could lead to another user's certificate and key.
         """
         if sys.platform == "linux" and secret:
-            with suppress(OSError, AttributeError):  # Fall back on a file if /proc or `memfd_create` is unavailable.
-                descriptor = os.memfd_create("informer-key")
+            with suppress(OSError):  # Fall back on a named file if /proc is unavailable.
+                descriptor = _nameless_file()
                 self._temporary.callback(os.close, descriptor)
                 path = Path("/proc/self/fd").resolve() / str(descriptor)
                 path.chmod(0o600)
@@ -175,6 +175,15 @@ class Tls:
         self._temporary.callback(_delete, Path(name), os.getpid())
         self._temporary.callback(os.close, descriptor)
         return descriptor, Path(name)
+
+
+def _nameless_file() -> int:
+    """Return the descriptor of a new file that the kernel frees when the process ends, in memory if possible."""
+    if sys.platform == "linux":
+        with suppress(OSError, AttributeError):  # Python lacks this function if it was built for an old glibc.
+            return os.memfd_create("informer-key")
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
 
 
 def _pipes_have_paths() -> bool:
