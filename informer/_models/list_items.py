@@ -32,20 +32,23 @@ def pair_with_stored(read: Sequence[Any], stored: Sequence[Any]) -> list[tuple[A
 
     The order is usually the same, but a set or a validator may have reordered or filtered the items.
     """
-    stored_index = pair_items(read, stored)
-    if len(read) == len(stored):
-        stored_index = _pair_unfiltered(read, stored, stored_index)
+    stored_index = _pair_unfiltered(read, stored) if len(read) == len(stored) else pair_items(read, stored)
     return [(item, stored[stored_index[n]] if n in stored_index else None) for n, item in enumerate(read)]
 
 
-def _pair_unfiltered(read: Sequence[Any], stored: Sequence[Any], recognized: dict[int, int]) -> dict[int, int]:
-    """Pair two lists of the same length by index, unless the `recognized` pairs show that the items were reordered."""
+def _pair_unfiltered(read: Sequence[Any], stored: Sequence[Any]) -> dict[int, int]:
+    """Pair two lists of the same length by index, unless `pair_items` shows that the items were reordered."""
+    by_index = {n: n for n, item in enumerate(read) if _may_be_read_from(item, stored[n])}
+    if len(read) == 1 or all(map(_is_part_of, read, stored, strict=True)):
+        return by_index  # no other order can match better, and a recursive model would search for one at every level
+
+    recognized = pair_items(read, stored)
     unpaired_read = [n for n in range(len(read)) if n not in recognized]
     unpaired_stored = sorted({*range(len(stored))} - {*recognized.values()})
     remaining = dict(zip(unpaired_read, unpaired_stored, strict=True))
     reordered = [stored[m] for _, m in sorted((recognized | remaining).items())]
-    if _mismatch(read, stored) <= _mismatch(read, reordered):
-        return {n: n for n, item in enumerate(read) if _may_be_read_from(item, stored[n])}
+    if reordered == stored or _mismatch(read, stored) <= _mismatch(read, reordered):
+        return by_index
 
     # An item whose fields are all None cannot be recognized, and neither can duplicates. If the remaining items are all
     # equal, the model cannot tell them apart either, so they can take the remaining stored items in order.
@@ -53,6 +56,19 @@ def _pair_unfiltered(read: Sequence[Any], stored: Sequence[Any], recognized: dic
     if not are_interchangeable:
         return recognized
     return recognized | {n: m for n, m in remaining.items() if all(_compare(read[n], stored[m]))}
+
+
+def _is_part_of(item: Any, stored_item: Any) -> bool:
+    """Return whether the stored item has every scalar of an item at the same path. Null counts as absent."""
+    pending = [(item, stored_item)]
+    for value, stored in pending:  # the list grows meanwhile, so that no depth needs recursion
+        if isinstance(value, dict) and isinstance(stored, dict):
+            pending += zip(value.values(), map(stored.get, value), strict=True)
+        elif isinstance(value, list) and isinstance(stored, list) and len(value) == len(stored):
+            pending += zip(value, stored, strict=True)
+        elif value is not None and value != stored:
+            return False
+    return True
 
 
 def _may_be_read_from(item: Any, stored_item: Any) -> bool:
@@ -157,7 +173,7 @@ class _ValueIndex:
 
     def __init__(self, old: _Objects, max_holders: int) -> None:
         self._max_holders = max_holders
-        self._values = {m: {*scalars(item, ())} for m, item in old.items()}
+        self._values = {m: {*scalars(item)} for m, item in old.items()}
         self._holders: dict[object, list[int]] = defaultdict(list)
         for m, values in self._values.items():
             for value in values:
@@ -165,7 +181,7 @@ class _ValueIndex:
 
     def candidates(self, item: Mapping[str, Any], same_index: int | None) -> dict[int, _Score]:
         """Return the scores of the old items that `item` may safely be paired with."""
-        values = {*scalars(item, ())}
+        values = {*scalars(item)}
         share_rare_value: set[int] = set()
         common_values = 0
         for value in values:
@@ -187,16 +203,17 @@ class _ValueIndex:
         return scores
 
 
-def scalars(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
+def scalars(value: Any) -> Iterator[tuple[Path, object]]:
     """Yield each scalar in a JSON value together with its path. Null counts as absent."""
-    if isinstance(value, dict):
-        for key, inner in value.items():
-            yield from scalars(inner, (*path, key))
-    elif isinstance(value, list):
-        for n, inner in enumerate(value):
-            yield from scalars(inner, (*path, n))
-    elif value is not None:
-        yield path, value
+    pending: list[tuple[Path, Any]] = [((), value)]  # recursion would pass each scalar up through every level
+    while pending:
+        path, value = pending.pop()
+        if isinstance(value, dict):
+            pending += [((*path, key), inner) for key, inner in value.items()]
+        elif isinstance(value, list):
+            pending += [((*path, n), inner) for n, inner in enumerate(value)]
+        elif value is not None:
+            yield path, value
 
 
 def _mismatch(one: Sequence[Any], other: Sequence[Any]) -> tuple[int, int]:

@@ -1,11 +1,12 @@
 """In a long list without identifying keys, undeclared fields stay with their item, or the write raises."""
 
 import itertools
+from typing import TypedDict
 
 import pytest
 
 from informer._models import list_items
-from tests.models.editing import edited
+from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import written_back
 
@@ -89,3 +90,25 @@ def test_matching_edited_items_to_stored_items_takes_linear_time(monkeypatch):
     new = [rule | {"weight": 2} for rule in old[::-1]]
     assert list_items.pair_items(new, old) == {n: 2999 - n for n in range(3000)}
     assert len(scores) <= 3 * 3000
+
+
+class Section(TypedDict, total=False):
+    title: str
+    sections: list[Section]
+
+
+@pytest.mark.parametrize("siblings", [0, 2])
+async def test_edit_of_a_recursive_class_does_not_search_each_level(server, monkeypatch, siblings):
+    """When a deeply recursive class reads its lists in order, an edit should keep their undeclared fields without
+    indexing the values below each level.
+    """
+    indexed = []
+    scalars = list_items.scalars
+    monkeypatch.setattr(list_items, "scalars", lambda item: indexed.append(item) or scalars(item))
+    section = {"title": "last", "page": 40}
+    for level in range(40):
+        section = {"page": level, "sections": [*({"title": f"t{n}", "page": n} for n in range(siblings)), section]}
+    spec_class = make("attrs", book=(Section, REQUIRED), edition=(int, REQUIRED))
+    spec = await edited(server, spec_class, {"book": section, "edition": 1}, setting(edition=2))
+    assert spec == {"book": section, "edition": 2}
+    assert not indexed

@@ -9,6 +9,7 @@
 
 from collections import Counter
 from collections.abc import Mapping
+from functools import cached_property, lru_cache
 from typing import Literal
 
 from attrs import Factory, define
@@ -45,17 +46,29 @@ class Attempts:
 
     def of_member(self, member: Member) -> int:
         """Return how many branches validate a member."""
+        if not self._overlaps:
+            return 1
         return (self._overlaps.get(member, 0) + (self._overlaps.get(None, 0) if member else 0)) or 1
 
     def errors(self, found: Mapping[str, Raw] | None) -> int:
         """Return how many errors can be about an object with these fields itself, or about a list for None."""
-        if found is None:
+        if found is None or not self._required_by_any:
             return self.branches
-        missing: dict[int, int] = {}
-        for branch, keys in self.required_keys.items():
-            group = self.groups.get(branch, branch)
-            missing[group] = max(missing.get(group, 0), len(keys.difference(found)))
-        return self.branches + sum(missing.values())
+        return self.branches + _count_missing(self, self._required_by_any.intersection(found))
+
+    @cached_property
+    def _required_by_any(self) -> frozenset[str]:
+        return frozenset().union(*self.required_keys.values())
+
+
+@lru_cache(1024)  # objects repeat a few combinations of keys, and a union may have dozens of classes
+def _count_missing(attempts: Attempts, present: frozenset[str]) -> int:
+    """Return how many required keys the branches that pydantic tries can miss."""
+    missing: dict[int, int] = {}
+    for branch, keys in attempts.required_keys.items():
+        group = attempts.groups.get(branch, branch)
+        missing[group] = max(missing.get(group, 0), len(keys - present))
+    return sum(missing.values())
 
 
 def count_values(raw: bytes) -> int:

@@ -93,7 +93,7 @@ def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[fro
 
     A number that JSON mode has raised by one would otherwise pair an item with its neighbour.
     """
-    lists = [[frozenset(scalars(item, ())) for item in items] for items in (one, other)]
+    lists = [[frozenset(scalars(item)) for item in items] for items in (one, other)]
     before, after = (Counter(chain.from_iterable(items)) for items in lists)
     rewritten = {path for (path, _), _count in before.items() ^ after.items()}
     return [[frozenset(field for field in item if field[0] not in rewritten) for item in items] for items in lists]
