@@ -28,16 +28,6 @@ class ReadOnlyDict(dict[str, str]):
 
     __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _refuse
 
-    def copy(self) -> dict[str, str]:
-        """Return an ordinary dict."""
-        return dict(self)
-
-    def __copy__(self) -> dict[str, str]:
-        return dict(self)
-
-    def __deepcopy__(self, _: object) -> dict[str, str]:
-        return dict(self)
-
     def __reduce__(self) -> tuple[type[dict[str, str]], tuple[dict[str, str]]]:
         return dict, (dict(self),)
 

@@ -178,11 +178,6 @@ def decode_json(raw: bytes) -> Any:
         raise ValueError(f"not readable as JSON: {error}") from None
 
 
-def encode_sorted(value: Any) -> bytes:
-    """Encode a value as JSON with sorted keys, so that equal values give equal bytes."""
-    return msgspec.json.encode(value, order="sorted")
-
-
 def decode_member(raw: bytes, name: str) -> Any:
     """Decode one top-level field of a JSON object and skip the others.
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from informer._codec import metadata, raw_json
+from informer._codec.json_equality import canonical_json
 from informer._codec.metadata import ObjectMeta, OwnerReference
 
 __all__ = ["KubeObject", "ObjectMeta", "OwnerReference", "content_digest", "describe_value", "make_key", "same_content"]
@@ -236,7 +237,7 @@ def same_content(one: bytes, other: bytes) -> bool:
         trees = [raw_json.decode_json(raw) for raw in (one, other)]
         if any(_TYPE_MEMBERS.isdisjoint(tree) for tree in trees):
             trees = [{name: value for name, value in tree.items() if name not in _TYPE_MEMBERS} for tree in trees]
-        first, second = (raw_json.encode_sorted(tree) for tree in trees)
+        first, second = map(canonical_json, trees)
     except ValueError, RecursionError:
         return False
     return first == second

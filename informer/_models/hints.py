@@ -45,7 +45,7 @@ from informer._models.shapes import (
 )
 from informer._models.spelling import warn_of_timedelta
 from informer._models.type_variables import Bindings, bindings_by_class, type_arguments, unwrap
-from informer._models.unions import TaggedUnion, UntaggedUnion
+from informer._models.unions import TaggedUnion, UntaggedUnion, alternatives
 
 type _Constraints = tuple[msgspec.Meta, ...]
 
@@ -217,7 +217,7 @@ class ShapeBuilder:
             shape = self._of(value, site, constraints)
         finally:
             del self._aliases_in_progress[identity]
-        if deferred in _branches(shape):  # reading `Loop = int | Loop` would recurse without consuming any JSON
+        if deferred in alternatives(shape):  # reading `Loop = int | Loop` would recurse without consuming any JSON
             raise site.error(f"the type alias {name} may refer to itself only inside a container, such as a list")
         deferred.target = shape
         deferred.expected = shape.expected
@@ -301,7 +301,8 @@ class ShapeBuilder:
         hints = [hint for hint in arguments if hint not in {type(None), msgspec.UnsetType}]
         branches = [self._of(hint, site, constraints) for hint in hints]
         accepts_null = type(None) in arguments or any(branch.nullable for branch in branches)
-        branches = [*dict.fromkeys(inner for branch in branches for inner in _flattened(without_null(branch)))]
+        # An alias may have nested another union in this one, and its tags count here too.
+        branches = [*dict.fromkeys(inner for branch in branches for inner in alternatives(branch))]
 
         objects = [branch for branch in branches if "object" in branch.expected.types]
         tagged = self._tagged_union(objects, site)
@@ -450,19 +451,6 @@ def _has_bytes(hint: Any) -> bool:
 def _is_catch_all(shape: Shape) -> bool:
     """Return whether a branch of a union accepts values that a more specific branch should get."""
     return isinstance(shape, Plain) and shape.hint in {str, float, Any}
-
-
-def _branches(shape: Shape) -> Sequence[Shape]:
-    """Return the shapes that would be given the same JSON value as `shape`."""
-    inner = without_null(shape)
-    return inner.branches if isinstance(inner, UntaggedUnion) else [shape]
-
-
-def _flattened(shape: Shape) -> Sequence[Shape]:
-    """Return the branches of a union that an alias has nested in another, so that their tags count in the outer one."""
-    if isinstance(shape, UntaggedUnion):
-        return [inner for branch in shape.branches for inner in _flattened(branch)]
-    return [*shape.classes.values()] if isinstance(shape, TaggedUnion) else [shape]
 
 
 def _literal_fields(shape: ClassShape) -> dict[str, tuple[object, ...]]:

@@ -11,7 +11,7 @@ A leaf type is declared once, with the `leaf_type` decorator. Every path that re
 
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 from functools import lru_cache
@@ -102,18 +102,13 @@ _declared: dict[object, LeafType] = {}
 _keeps_json_types = ContextVar("keeps_json_types", default=False)
 
 
-@contextmanager
-def serializing(*, keeps_json_types: bool) -> Iterator[None]:
+def serializing(*, keeps_json_types: bool) -> AbstractContextManager[object]:
     """Choose how pydantic writes a value that a leaf type cannot parse, such as the 5 of `Duration | int`.
 
     A class that reads the result again, and would reject "5", needs the number. Any other gets a string, as a
     ConfigMap's `data` requires.
     """
-    token = _keeps_json_types.set(keeps_json_types)
-    try:
-        yield
-    finally:
-        _keeps_json_types.reset(token)
+    return _keeps_json_types.set(keeps_json_types)
 
 
 def leaf_type[LeafClass: type[LeafValue]](

@@ -1,6 +1,7 @@
 """Walk the positions of a model in the same way, whether our shapes or pydantic's nodes describe them."""
 
 from collections.abc import Iterator, Sequence
+from graphlib import CycleError, TopologicalSorter
 
 from informer._models.class_shape import ClassShape
 from informer._models.converters import Converted
@@ -56,17 +57,12 @@ def positions_in(root: Position) -> Iterator[Position]:
 
 def is_recursive(root: Position) -> bool:
     """Return whether a position at or below `root` contains itself, so that the model reads JSON of any depth."""
-    entered: set[Position] = set()
-    left: set[Position] = set()
-
-    def leads_to_cycle(position: Position) -> bool:
-        if position in entered:
-            return position not in left
-        entered.add(position)
-        below = [reader for member, _ in members_of(position, None) for reader in readers_of(member)]
-        if any(map(leads_to_cycle, below)):
-            return True
-        left.add(position)
-        return False
-
-    return any(map(leads_to_cycle, readers_of(root)))
+    graph = {
+        position: [reader for member, _ in members_of(position, None) for reader in readers_of(member)]
+        for position in positions_in(root)
+    }
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError:
+        return True
+    return False

@@ -203,13 +203,14 @@ for _name in ("__lt__", "__le__", "__gt__", "__ge__"):  # otherwise the float 0.
     setattr(Quantity, _name, _comparison(getattr(Decimal, _name)))
 
 _BINARY_OPERATIONS = {
+    "add": "add",
     "sub": "subtract",
     "mul": "multiply",
     "truediv": "divide",
     "floordiv": "divide_int",
     "mod": "remainder",
 }
-for _name, _operation in {"add": "add", **_BINARY_OPERATIONS}.items():
+for _name, _operation in _BINARY_OPERATIONS.items():
     setattr(Quantity, f"__{_name}__", _operator(getattr(_ARITHMETIC, _operation)))
     setattr(Quantity, f"__r{_name}__", _operator(getattr(_ARITHMETIC, _operation), reflected=True))
 for _name, _operation in {"neg": "minus", "pos": "plus", "abs": "abs"}.items():

@@ -193,14 +193,11 @@ def _read_memoized(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcom
     Each branch reads the nested unions again. In a recursive class, the work would double with every level.
     """
     outcomes = _outcomes.get({})
-    token = _outcomes.set(outcomes)
-    try:
-        key = (tuple(branches), path, raw)
-        if key not in outcomes:
+    key = (tuple(branches), path, raw)
+    if key not in outcomes:
+        with _outcomes.set(outcomes):
             outcomes[key] = _first_valid(branches, raw, path)
-        return outcomes[key]
-    finally:
-        _outcomes.reset(token)
+    return outcomes[key]
 
 
 def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:

@@ -3,8 +3,7 @@
 A step is about 0.1 µs. The budget counts work and not time, so it does not depend on the machine or its load.
 """
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 
 from informer._core.work_budget import WorkBudget
@@ -15,14 +14,9 @@ _STEPS_PER_BYTE = 13  # for an object of more than 1.5 MB; only a union takes mo
 budget: ContextVar[WorkBudget | None] = ContextVar("budget of the object that is being read", default=None)
 
 
-@contextmanager
-def limited(raw: bytes, share: float = 1) -> Iterator[None]:
+def limited(raw: bytes, share: float = 1) -> AbstractContextManager[object]:
     """Give a block the budget for an object, or a share of it. `spend` raises `OverBudgetError` once it is used up."""
-    token = budget.set(WorkBudget(int(share * max(MAX_STEPS, _STEPS_PER_BYTE * len(raw)))))
-    try:
-        yield
-    finally:
-        budget.reset(token)
+    return budget.set(WorkBudget(int(share * max(MAX_STEPS, _STEPS_PER_BYTE * len(raw)))))
 
 
 def spend(steps: int) -> None:
