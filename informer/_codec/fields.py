@@ -4,7 +4,7 @@
 other field. One pass takes about 4 µs for a pod of 5.5 kB, regardless of the number of fields. Searching for the
 field names with `bytes.find` would take 7 µs and would not detect invalid JSON.
 
-A `Projection` only reports whether all fields are valid. If they may not be, the slower `find` locates the values.
+A `Projection` only reports whether all fields are valid. If they may not be, the slower `field_search` locates the values.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import define, field
 from msgspec import Raw
 
 from informer._codec.raw_json import DECODE_ERRORS
@@ -23,6 +23,8 @@ type ValueValidator = Callable[[bytes], str | None]
 
 _REMEMBERED = 256
 _SHORT = 64
+# A `Projection` needs a slot for each field in each object of a list, even if the object is empty.
+_MOST_OBJECTS = 50_000
 _ABSENT = Raw(b"")
 
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
@@ -186,70 +188,12 @@ class Projection:
 
     def passes(self, raw: bytes) -> bool:
         """Return True if every field is certainly valid, and False if the object needs the full checks."""
+        if len(raw) > _MOST_OBJECTS and raw.count(b"{") > _MOST_OBJECTS:
+            return False
         for tree in self._trees:  # noqa: SIM110
             if not tree.passes(raw):
                 return False
         return True
-
-
-@frozen
-class Found:
-    """A value that `find` has located.
-
-    Attributes:
-        path: The concrete field path.
-        raw: The value's JSON.
-        wanted: Empty for a value at the requested path. For a parent of the wrong type, the type that the path
-            needs.
-        reason: Why the `judge` of `find` has rejected the value.
-    """
-
-    path: tuple[str | int, ...]
-    raw: bytes
-    wanted: str = ""
-    reason: str = ""
-
-
-def find(raw: bytes, steps: Steps, *, absent: bool = False, judge: ValueValidator | None = None) -> Iterator[Found]:
-    """Yield every value at a path, and every non-null parent whose type prevents following the path.
-
-    With `absent`, a field that is missing from an existing parent is also yielded, with empty `raw`. With `judge`,
-    which must be deterministic, the values that it accepts are left out.
-
-    Raises:
-        ValueError: The input is not valid JSON.
-    """
-
-    # This is not a generator, because creating one for each step of each item would cost more than the search.
-    def descend(path: tuple[str | int, ...], raw: bytes, steps: Steps) -> Iterable[Found]:
-        if not steps:
-            if judge is None or not raw:
-                return (Found(path, raw),)
-            return (Found(path, raw, reason=reason),) if (reason := judge(raw)) else ()
-        step, opening = steps[0], raw[:1]
-        if opening == b"{" and step is not None:
-            member = _raw_members(raw).get(step, b"")
-            return descend((*path, step), bytes(member), steps[1:]) if member or (absent and len(steps) == 1) else ()
-        if opening == b"{":
-            return each(path, _raw_members(raw).items(), steps[1:])
-        if opening == b"[" and step is None:
-            return each(path, enumerate(_raw_elements(raw)), steps[1:])
-        if path and raw == b"null":
-            return ()
-        return (Found(path, raw, "a list or an object" if step is None else "an object"),)
-
-    def each(path: tuple[str | int, ...], parts: Iterable[tuple[str | int, Raw]], steps: Steps) -> Iterator[Found]:
-        # A list can only have 500,000 items if they are so short that they repeat, so each is searched only once.
-        without_results: set[bytes] = set()
-        for key, view in parts:
-            part = bytes(view)
-            if part not in without_results:
-                without_results.add(part)
-                for found in descend((*path, key), part, steps):
-                    without_results.discard(part)
-                    yield found
-
-    yield from descend((), raw, steps)
 
 
 def object_members(raw: bytes) -> dict[str, bytes]:
@@ -258,10 +202,11 @@ def object_members(raw: bytes) -> dict[str, bytes]:
     Raises:
         ValueError: The input is not a valid JSON object.
     """
-    return {name: bytes(member) for name, member in _raw_members(raw).items()}
+    return {name: bytes(member) for name, member in raw_members(raw).items()}
 
 
-def _raw_members(raw: bytes) -> dict[str, Raw]:
+def raw_members(raw: bytes) -> dict[str, Raw]:
+    """Like `object_members`, but return views of `raw` instead of copies."""
     try:
         return _members(raw)
     except DECODE_ERRORS as error:
@@ -274,10 +219,11 @@ def list_elements(raw: bytes) -> Sequence[bytes]:
     Raises:
         ValueError: The input is not a valid JSON list.
     """
-    return [*map(bytes, _raw_elements(raw))]
+    return [*map(bytes, raw_elements(raw))]
 
 
-def _raw_elements(raw: bytes) -> list[Raw]:
+def raw_elements(raw: bytes) -> list[Raw]:
+    """Like `list_elements`, but return views of `raw` instead of copies."""
     try:
         return _elements(raw)
     except DECODE_ERRORS as error:

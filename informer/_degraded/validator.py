@@ -4,13 +4,12 @@ A known-bad key ends the validation at once, because it may be listed for a chec
 """
 
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, TypeGuard
 
 from attrs import frozen
 
-from informer._codec.fields import Projection
 from informer._core.arguments import describe_argument
 from informer._core.functions import is_asynchronous
 from informer._core.objects import KubeObject
@@ -20,7 +19,8 @@ from informer._degraded.other_fields import without_other_fields
 from informer._models import decode_errors
 from informer._models.reader import LARGE_BYTES, TOO_MANY_OBJECTS, Reader, UnfitError, has_too_many_objects
 from informer.checks._crd_schema import SchemaCheck, without_passwords
-from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks, parsed
+from informer.checks._field_check_group import FieldCheckGroup
+from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.checks._known_bad_keys import KnownBadKeys
 lazy from informer._models import secret_fields
 
@@ -68,15 +68,11 @@ class Validator:
             _refuse_coroutine_function(decode, "decode")
             # This imports the machinery of models now, so that an invalid object never has to.
             self._secret_fields_of = secret_fields.of_decoder
-        fields = [check for check in self._checks if isinstance(check, FieldCheck)]
-        compiled = [check for check in fields if _is_plain(check)]
-        self._projection = (
-            Projection((parsed(check).steps, parsed(check).judge) for check in compiled) if compiled else None
-        )
-        self.misspelt = MisspeltPaths(fields)
+        self.misspelt = MisspeltPaths([check for check in self._checks if isinstance(check, FieldCheck)])
         self.refusals: Counter[str] = Counter()
-        self._compiled = [(position, check) for position, check in enumerate(self._checks) if check in compiled]
-        self._others = [(position, check) for position, check in enumerate(self._checks) if check not in compiled]
+        grouped = {position: check for position, check in enumerate(self._checks) if _is_plain(check)}
+        self._group = FieldCheckGroup(grouped) if grouped else None
+        self._others = [(position, check) for position, check in enumerate(self._checks) if position not in grouped]
         self._others.sort(key=lambda other: not isinstance(other[1], KnownBadKeys))
 
     def __call__(self, obj: KubeObject) -> tuple[object, Sequence[Problem]]:
@@ -99,12 +95,17 @@ class Validator:
     def _validate(self, obj: KubeObject, refusals: Counter[str]) -> tuple[object, Sequence[Problem], list[Problem]]:
         """Return the decoded value, the problems, and those of them that cannot quote another field."""
         findings: dict[int, Sequence[Problem]] = {}
-        for position, check in self._checks_to_run(obj):
+        for position, check in self._others:  # the known-bad keys are first
             if found := _run(check, obj):
                 if known_bad := [problem for problem in found if isinstance(problem, KnownBadProblem)]:
                     refusals[f"{_name(check)} refuses them"] += 1
                     return obj, known_bad, [*known_bad]
                 findings[position] = found
+        # The field checks are last, because any other check may call `known_bad`.
+        if self._group is not None and (results := self._group.problems(obj)):
+            for position, result in results.items():
+                if found := _run(self._checks[position], obj, result):
+                    findings[position] = found
         problems: list[Problem] = []
         harmless: list[Problem] = []
         if findings:
@@ -149,16 +150,6 @@ class Validator:
         is_cut_short = any(len(found) > MAX_PROBLEMS for found in findings.values())
         return value, _bounded(self._without_passwords(problems, obj), is_cut_short=is_cut_short), harmless
 
-    def _checks_to_run(self, obj: KubeObject) -> Iterator[tuple[int, Check]]:
-        """Yield the checks that may reject an object, each with its position in the caller's list.
-
-        The known-bad keys are first. The compiled checks are last, because they all run in one pass, and any other check
-        may call `known_bad`.
-        """
-        yield from self._others
-        if self._projection is not None and not self._projection.passes(obj.raw):
-            yield from self._compiled
-
     def _without_passwords(self, problems: list[Problem], obj: KubeObject) -> list[Problem]:
         """Keep the decoder and the other checks from quoting a field that a schema declares a password."""
         for check in self._checks:
@@ -193,21 +184,16 @@ def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: 
     return decode(KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version))
 
 
-def _is_plain(check: FieldCheck) -> bool:
-    """Return whether a `Projection` can run in place of a check. A subclass's own `__call__` may reject more."""
-    has_own_call = type(check).__call__ is not FieldCheck.__call__
-    return not check.required and not has_own_call and all(map(_can_be_compiled, parsed(check).steps))
+def _is_plain(check: Check) -> TypeGuard[FieldCheck]:
+    """Return whether a `FieldCheckGroup` can run in place of a check. A subclass's own `__call__` may reject more."""
+    return isinstance(check, FieldCheck) and type(check).__call__ is FieldCheck.__call__
 
 
-def _can_be_compiled(step: str | None) -> bool:
-    """Return False for a path step that needs escaping in JSON, because msgspec does not allow it as a field name."""
-    return step is None or (step.isprintable() and not {'"', "\\"} & {*step})
-
-
-def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
+def _run(check: Check, obj: KubeObject, problems: Iterable[Problem] | None = None) -> Sequence[Problem]:
+    """Return the first problems of a check, or its exception as a problem. Call it unless its `problems` are given."""
     result: Iterable[Problem] = ()
     try:
-        result = check(obj)
+        result = check(obj) if problems is None else problems
         found = first_findings(result)
     except MemoryError:
         raise

@@ -4,7 +4,8 @@ from enum import Enum, auto
 
 from attrs import evolve, frozen
 
-from informer._codec.fields import Found, Steps
+from informer._codec.field_search import Found
+from informer._codec.fields import Steps
 from informer._core.problems import JsonType, Problem
 from informer.checks._by_name import UNKNOWN_FIELD, CheckOption
 from informer.checks._field_checks import FieldCheck, parsed

@@ -13,7 +13,8 @@ from typing import Any
 
 from attrs import Factory, define, frozen
 
-from informer._codec.fields import Found, Steps
+from informer._codec.field_search import Found
+from informer._codec.fields import Steps
 from informer._core.objects import KubeObject
 from informer._core.problems import Path, Problem
 from informer._core.quarantined import QuarantinedObject

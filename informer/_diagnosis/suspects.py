@@ -12,7 +12,8 @@ import msgspec
 from msgspec import Raw
 
 from informer._codec import fields
-from informer._codec.fields import Found, Steps
+from informer._codec.field_search import Found, find
+from informer._codec.fields import Steps
 from informer._codec.raw_json import DECODE_ERRORS
 from informer._core.problems import Path
 from informer._core.quoting import may_quote_key
@@ -97,7 +98,7 @@ def members(raw: bytes) -> Sequence[tuple[str | int, bytes]]:
 def values_at(raw: bytes, steps: Steps, *, absent: bool = False) -> Sequence[Found]:
     """Return the values at a field path, or nothing if the JSON is invalid."""
     try:
-        return [found for found in fields.find(raw, steps, absent=absent) if not found.wanted]
+        return [found for found in find(raw, steps, absent=absent) if not found.wanted]
     except ValueError:
         return ()
 

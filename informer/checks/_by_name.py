@@ -1,14 +1,14 @@
 """Maps the names in `--check TYPE:FIELD` to checks. `scan --error` uses the same names to propose a check."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import get_args
 
 from attrs import evolve, frozen
 
+from informer._codec.field_search import Found
 from informer._codec.fields import Steps
 from informer._core.fix_values import A_VALUE
-from informer._core.objects import KubeObject
 from informer._core.problems import JSON_TYPES, Problem
 from informer.checks import _field_checks as field_checks
 from informer.checks._field_checks import FieldCheck, parsed
@@ -42,8 +42,8 @@ class _Absent(FieldCheck):
 
     __slots__ = ()
 
-    def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        return (evolve(problem, no_command=UNKNOWN_FIELD) for problem in super().__call__(obj))
+    def _problems(self, results: Iterable[Found]) -> Iterator[Problem]:
+        return (evolve(problem, no_command=UNKNOWN_FIELD) for problem in super()._problems(results))
 
 
 KINDS: Mapping[str, Callable[[str], FieldCheck]] = {

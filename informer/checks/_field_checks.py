@@ -14,7 +14,8 @@ from attrs import evolve, field, frozen
 from msgspec import Struct
 
 from informer._codec import fields
-from informer._codec.fields import Found, Steps
+from informer._codec.field_search import Found, Query, Search, find
+from informer._codec.fields import Steps
 from informer._core.arguments import require_iterable, require_string
 from informer._core.objects import KubeObject
 from informer._core.problems import (
@@ -37,6 +38,10 @@ _EXAMPLES = 3
 _SAMPLE_SIZE = 1000
 # How many `[*]` such a hint inserts. Each needs another search, and lists can be nested hundreds of levels deep.
 _MOST_LISTS = 5
+# Each check reads a list again for its hints: this many bytes for one hint, and fewer for each of a hundred problems.
+_BYTES_FOR_HINT = 20_000
+_BYTES_FOR_PROBLEM = 1000
+_FIRST_ITEM_IS_NO_SCALAR = re.compile(rb"\[\s*[{\[n\]]")
 _TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec", "status"})
 
 
@@ -126,9 +131,11 @@ class FieldCheck:
     required: bool = field(default=False, kw_only=True)
     expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
     _parsed: ParsedCheck = field(init=False, repr=False, eq=False)
+    _search: Search[int] = field(init=False, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
         object.__setattr__(self, "_parsed", ParsedCheck(parse_path(self.path), self.rule, self.nullable, self.allow))
+        object.__setattr__(self, "_search", Search({0: Query(self._parsed.steps, self.required, self._parsed.judge)}))
 
     def allowing(self, words: Iterable[str]) -> FieldCheck:
         """Return a copy of the check that also accepts the strings in `words` and lists them in `expected`.
@@ -151,9 +158,14 @@ class FieldCheck:
         Raises:
             ValueError: The object is not valid JSON.
         """
-        for found in fields.find(obj.raw, self._parsed.steps, absent=self.required, judge=self._parsed.judge):
+        return self._problems(found for _, found in self._search.run(obj.raw, {0}))
+
+    def _problems(self, results: Iterable[Found]) -> Iterator[Problem]:
+        """Yield a problem for each result of the search for invalid values."""
+        hints: dict[int, str] = {}
+        for found in results:
             if found.wanted:
-                yield self._in_the_way(found)
+                yield self._in_the_way(found, hints)
             else:
                 yield Problem(
                     found.path,
@@ -165,16 +177,18 @@ class FieldCheck:
                     expected_is_plain=self.expected_is_plain,
                 )
 
-    def _in_the_way(self, parent: Found) -> Problem:
+    def _in_the_way(self, parent: Found, hints: dict[int, str]) -> Problem:
         """Return the problem of a parent that has the wrong type.
 
         Users copy field paths from Go's errors, which omit list indexes. If the parent is a list of objects, the
         check's path therefore probably lacks a `[*]`, so suggest that instead of a command that overwrites the list.
+        The lists at one depth of an object share the hint for the first of them, which is kept in `hints`.
         """
         steps, depth, advice = self._parsed.steps, len(parent.path), ""
         if _is_list_of_objects(parent.raw):
-            meant = path_text((*steps[:depth], *_with_lists(parent.raw, steps[depth:])))
-            advice = f"it is a list; if the check means its items, write its path as {meant}"
+            if depth not in hints:
+                hints[depth] = path_text((*steps[:depth], *_with_lists(parent.raw, steps[depth:])))
+            advice = f"it is a list; if the check means its items, write its path as {hints[depth]}"
         types: tuple[JsonType, ...] = ("object",) if steps[depth] is not None else ("object", "array")
         reason = f"not {parent.wanted}"
         return Problem(parent.path, _text(parent.raw), reason, parent.wanted, expected_types=types, no_command=advice)
@@ -186,12 +200,15 @@ def parsed(check: FieldCheck) -> ParsedCheck:
 
 
 def _is_list_of_objects(raw: bytes) -> bool:
-    items = islice(_find(raw, (None,)), _SAMPLE_SIZE)
-    return raw.startswith(b"[") and all(item.raw.startswith((b"{", b"[", b"n")) for item in items)
+    if not _FIRST_ITEM_IS_NO_SCALAR.match(raw):
+        return False
+    return len(raw) > _BYTES_FOR_PROBLEM or all(item[0] in b"{[n" for item in fields.list_elements(raw))
 
 
 def _with_lists(raw: bytes, steps: Steps) -> Steps:
     """Return the path with `[*]` inserted wherever the object has a list of objects that the path does not expect."""
+    if len(raw) > _BYTES_FOR_HINT:
+        return (None, *steps)
     for _ in range(_MOST_LISTS):
         misfits = (found for found in islice(_find(raw, steps), _SAMPLE_SIZE) if found.wanted)
         depth = next((len(found.path) for found in misfits if _is_list_of_objects(found.raw)), None)
@@ -210,11 +227,13 @@ class UnseenPaths:
 
     def __init__(self, checks: Iterable[FieldCheck]) -> None:
         self._left = {check.path: parsed(check).steps for check in checks}
+        self._search = Search({path: Query(steps) for path, steps in self._left.items()})
 
     def look_into(self, raw: bytes) -> None:
         """Mark the paths that exist in this object as seen."""
-        for path in [path for path, steps in self._left.items() if any(_find(raw, steps))]:
-            del self._left[path]
+        if self._left:
+            for path in _first(1, self._search, raw, self._left):
+                del self._left[path]
 
     def paths(self) -> Sequence[str]:
         """Return the paths that have not been seen."""
@@ -244,7 +263,7 @@ class MisspeltPaths(UnseenPaths):
         super().look_into(raw)
         if self._examples:
             self._examples -= 1
-            self._similar |= {path: name for path, steps in self._left.items() if (name := _similar_name(raw, steps))}
+            self._similar |= _similar_names(raw, self._left)
             if not self._examples:
                 self._left = {path: steps for path, steps in self._left.items() if path in self._similar}
 
@@ -281,18 +300,34 @@ class _UnprefixedPaths:
         return {path: prefixed for path, prefixed in self._prefixed.items() if path in self._left}
 
 
-def _similar_name(raw: bytes, steps: Steps) -> str:
-    """Return the sibling field whose name is closest to the last name of the path, or "" if none is close."""
-    last = max(i for i, step in enumerate(steps) if step is not None)
-    parents = [found.raw for found in islice(_find(raw, steps[:last]), _SAMPLE_SIZE) if found.raw.startswith(b"{")]
-    names = dict.fromkeys(name for parent in parents for name in fields.object_members(parent))
-    return next(iter(get_close_matches(str(steps[last]), islice(names, _SAMPLE_SIZE), 1, 0.75)), "")
+def _similar_names(raw: bytes, paths: Mapping[str, Steps]) -> dict[str, str]:
+    """Return for each path the sibling field whose name is closest to its last name, if one is close."""
+    by_parent: dict[Steps, dict[str, str]] = {}
+    for path, steps in paths.items():
+        last, name = [(i, step) for i, step in enumerate(steps) if step is not None][-1]
+        by_parent.setdefault(steps[:last], {})[path] = name
+    search = Search({steps: Query(steps) for steps in by_parent})
+    similar = {}
+    for steps, results in _first(_SAMPLE_SIZE, search, raw, by_parent).items():
+        parents = [found.raw for found in results if found.raw.startswith(b"{")]
+        names = dict.fromkeys(name for parent in parents for name in fields.raw_members(parent))
+        for path, name in by_parent[steps].items():
+            if close := get_close_matches(name, islice(names, _SAMPLE_SIZE), 1, 0.75):
+                similar[path] = close[0]
+    return similar
+
+
+def _first[K](limit: int, search: Search[K], raw: bytes, keys: Iterable[K]) -> dict[K, list[Found]]:
+    """Return the results of `Search.first`, or none if the input is not valid JSON."""
+    with suppress(ValueError):
+        return search.first(limit, raw, keys)
+    return {}
 
 
 def _find(raw: bytes, steps: Steps) -> Iterator[Found]:
-    """Yield the results of `fields.find`, up to the first part that is not valid JSON."""
+    """Yield the results of `find`, up to the first part that is not valid JSON."""
     with suppress(ValueError):
-        yield from fields.find(raw, steps)
+        yield from find(raw, steps)
 
 
 def as_checks(checks: Iterable[Check]) -> tuple[Check, ...]:

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import checks
-from informer._codec.fields import Found, Projection, Steps
+from informer._codec.fields import Projection
 from informer._core.objects import KubeObject
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._listerwatcher.protocol import ListOptions
@@ -331,11 +331,11 @@ def test_search_for_a_misspelled_field_stops_after_a_few_objects(monkeypatch: py
     """
     searched: set[bytes] = set()
 
-    def find(raw: bytes, steps: Steps) -> list[Found]:
+    def first(_search: object, _limit: int, raw: bytes, _keys: object) -> dict:
         searched.add(raw)
-        return []
+        return {}
 
-    monkeypatch.setattr("informer._codec.fields.find", find)
+    monkeypatch.setattr("informer._codec.field_search.Search.first", first)
     misspelt = MisspeltPaths([checks.duration("spec.refresh")])
     for number in range(1000):
         misspelt.look_into(b"%d" % number)
