@@ -68,6 +68,8 @@ CASES = {
         Case(jobs.schema_defaults, 50_000),
         Case(jobs.schema_passwords, 75_000),
         Case(jobs.last_duration_invalid, 16_000),
+        Case(jobs.many_checks_of_empty_items, 37_000),
+        Case(jobs.many_checks_of_different_items, 10_000),
         Case(jobs.duration_of_many_terms, 75_000),
         Case(jobs.invalid_items_with_model, 300),
         Case(jobs.invalid_items_with_pydantic, 300),

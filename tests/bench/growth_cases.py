@@ -173,6 +173,25 @@ async def last_duration_invalid(size: int, meter: Meter) -> None:
     assert _find_problems(checks.duration("spec[*]"), [*durations, "1d"], meter)
 
 
+def _check_many_fields(items: Sequence[object], meter: Meter) -> None:
+    names = [f"field{number}" for number in range(36)]
+    validate = Validator([checks.duration(f"spec.routes[*].{name}") for name in names], None)
+    obj = with_spec({"routes": [*items, dict.fromkeys(names, 0)]})
+    with meter:
+        assert len(validate(obj)[1]) == len(names)
+        validate.misspelt.look_into(obj.raw)
+
+
+async def many_checks_of_empty_items(size: int, meter: Meter) -> None:
+    """Run three dozen checks on a list of empty items, followed by one that fails them all."""
+    _check_many_fields([{}] * size, meter)
+
+
+async def many_checks_of_different_items(size: int, meter: Meter) -> None:
+    """Run the same checks on a list in which no item is repeated."""
+    _check_many_fields([{"a": number} for number in range(size)], meter)
+
+
 async def duration_of_many_terms(size: int, meter: Meter) -> None:
     """Check one duration, of which only the last term is invalid."""
     assert _find_problems(checks.duration("spec"), "1s" * size + "1d", meter)
