@@ -65,9 +65,8 @@ class _DeferringPackage(ModuleType):
         if module.__name__ == f"{self.__name__}.{name}":
             return module
         value = getattr(module, name)
-        if (
-            getattr(value, "__module__", None) == module.__name__
-        ):  # otherwise it is a mock, which must not outlive its patch
+        # A value from another module is a mock, which must not outlive its patch.
+        if getattr(value, "__module__", None) == module.__name__:
             setattr(self, name, value)
         return value
 

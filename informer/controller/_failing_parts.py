@@ -101,15 +101,16 @@ class FailingParts:
     def on_reconcile(self, key: str, uid: str) -> None:
         """Note that a reconcile begins, and end the series of a key whose object has been recreated."""
         self._clock = asyncio.get_running_loop().time
-        if parts := self._by_key.get(key):
-            parts.running_since = self._clock()
-            if parts.reconciled and parts.reconciled.object.uid != uid:
-                self.forget(key)
+        with self._lock:
+            if parts := self._by_key.get(key):
+                parts.running_since = self._clock()
+                if parts.reconciled and parts.reconciled.object.uid != uid:
+                    del self._by_key[key]
 
     def on_finished(self, key: str, *, was_skipped: bool) -> None:
         """Note that a reconcile has finished. If it was skipped for a quarantine, its parts had no chance to fail."""
-        if parts := self._by_key.get(key):
-            with self._lock:
+        with self._lock:
+            if parts := self._by_key.get(key):
                 parts.running_since = math.inf
                 if not was_skipped:
                     for series in parts.series.values():

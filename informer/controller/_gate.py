@@ -183,10 +183,8 @@ class Gate:
             return False
         needed, own = self.needed_by(controller), controller.informer
         lacking = [(informer, scope) for informer, scope in self._missing() if informer in needed]
-        if any(
-            "" in runtime_of(informer).scopes for informer, _ in lacking
-        ):  # The missing scope covers all namespaces.
-            return False
+        if any("" in runtime_of(informer).scopes for informer, _ in lacking):
+            return False  # The missing scope covers all namespaces.
         # A singleton or a cluster-scoped object may depend on any namespace.
         if own is None or not own.resource.namespaced:
             return all(_is_being_added(scope) for _, scope in lacking)

@@ -52,6 +52,7 @@ from tests.controller.writes.test_replicas import (  # noqa: F401
     test_omitted_replicas_stop_no_pod,
     test_one_replica_can_be_asked_for,
     test_replicas_can_be_omitted,
+    test_shared_apply_can_copy_replicas,
     test_shared_apply_stops_no_pod,
     test_suspended_workload_can_be_released,
     test_taken_replicas_stop_no_pod,

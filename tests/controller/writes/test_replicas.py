@@ -152,6 +152,25 @@ async def test_shared_apply_stops_no_pod(scene: Scene, cache: Any, remedy: str) 
 
 
 @SHARED_CACHES
+async def test_shared_apply_can_copy_replicas(scene: Scene, cache: Any) -> None:
+    """When a shared apply omits `replicas` but sets other fields, its error should name a remedy that stores them."""
+    await create_with_shared_replicas(scene, 4)
+
+    async def pause(context: Context) -> None:
+        with pytest.raises(ValueError, match=r"context.get\(\).* spec.replicas and metadata.resourceVersion"):
+            await context.apply(DEPLOYMENTS, PAUSED, shared=True)
+        live = await context.get(DEPLOYMENTS, "c")
+        metadata = {"name": live.name, "resourceVersion": live.resource_version}
+        spec = {"paused": True, "replicas": live["spec"]["replicas"]}
+        await context.apply(DEPLOYMENTS, {"metadata": metadata, "spec": spec}, shared=True)
+
+    async with deploying(scene, cache) as parents:
+        await parents.run("a", pause)
+    spec = (await scene.get(DEPLOYMENTS))["spec"]
+    assert (spec["paused"], spec["replicas"]) == (True, 4)
+
+
+@SHARED_CACHES
 async def test_suspended_workload_can_be_released(scene: Scene, cache: Any) -> None:
     """When a shared apply has scaled a workload to zero, it should be able to release the field."""
     await create_with_shared_replicas(scene, 0)

@@ -96,9 +96,8 @@ class FieldMigration:
             taken = transfers.take_same_names(obj, self.manager, self.take_from, self.resource.api_version)
         if taken is None:
             return obj
-        self._pending.append(
-            _Transfer(obj, taken)
-        )  # before sending, because a request may be stored without a response
+        # This comes before the request, which may be stored without a response.
+        self._pending.append(_Transfer(obj, taken))
         return await replace_entries(self.reconcile, self.resource, obj, taken)
 
     async def finish_round(self, applied: KubeObject) -> KubeObject:

@@ -52,7 +52,10 @@ def require_kept(
     if count <= 1 or not all(_claims(live, manager, take_from)):
         return
     if shared:  # another shared apply would have the same field manager, so it cannot hold the field
-        remedy = "skip this apply until the autoscaler has changed spec.replicas"
+        remedy = (
+            "skip this apply if it sets nothing else. Otherwise, read the workload with context.get(), and copy its"
+            " spec.replicas and metadata.resourceVersion into the body"
+        )
     else:
         remedy = "first apply a body that has only the name and the present value of spec.replicas, with shared=True"
     raise LeftUnchanged(resource, live.key, "would be scaled to one pod").error(

@@ -172,10 +172,8 @@ class History:
         """Whether there is nothing to remember, so that the runner can discard this history."""
         if self._earlier or self._owners or self._unconfirmed_creates or self._retried_stage or self.left_uids:
             return False
-        if (
-            self.collection_deadlines or self.unseen_creates
-        ):  # they must outlast a reconcile that catches the RetryError
-            return False
+        if self.collection_deadlines or self.unseen_creates:
+            return False  # they must outlast a reconcile that catches the RetryError
         return not self.races and self._retry_after_until <= _now()
 
     # ------------------------------------------------------------------ writes

@@ -141,7 +141,6 @@ def _needs_applied_by(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | 
     if base is None:
         return True
     if has_labels_or_annotations:
-        return isinstance(base, KubeObject) and owns_applied_by(
-            base, spec.manager
-        )  # keep it, but do not become a co-owner
+        # Keep `applied-by`, but do not become a co-owner.
+        return isinstance(base, KubeObject) and owns_applied_by(base, spec.manager)
     return base.metadata.annotations.get(APPLIED_BY_ANNOTATION) == reconcile.writer.name
