@@ -104,7 +104,6 @@ class ConnectionStatus:
         clock: Returns the event loop's time in seconds.
         deadline: The number of seconds without contact after which the cache is stale.
         on_failure: Called after each failed request.
-        now: Returns the wall-clock time as an aware datetime. It is used only for `last_error_at`.
         last_contact: When the cache was last confirmed, or when one of the first two watches after that was opened.
         failures: The number of consecutive failed requests.
         failing: Whether the latest request failed.
@@ -113,7 +112,6 @@ class ConnectionStatus:
     clock: Callable[[], float]
     deadline: float
     on_failure: Callable[[], None] = lambda: None
-    now: Callable[[], datetime] = lambda: datetime.now(UTC)
     last_contact: float = field(init=False)
     failures: int = field(default=0, init=False)
     failing: bool = field(default=False, init=False)
@@ -150,7 +148,7 @@ class ConnectionStatus:
         self.failures += 1
         self.failing = True
         self.last_error = error
-        self.last_error_at = self.now()
+        self.last_error_at = datetime.now(UTC)
         self.on_failure()
 
     def recovered(self) -> None:
@@ -161,7 +159,7 @@ class ConnectionStatus:
     def ended_by(self, error: BaseException) -> None:
         """Record the unexpected exception that stopped the informer."""
         self.last_error = error
-        self.last_error_at = self.now()
+        self.last_error_at = datetime.now(UTC)
 
     @property
     def silence(self) -> float:

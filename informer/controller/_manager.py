@@ -42,13 +42,7 @@ from informer.controller._endpoints import serving
 from informer.controller._gate import Gate
 from informer.controller._leader_task import LeaderTask
 from informer.controller._leaderelection.elector import LeaderElector, Leadership, has_ended
-from informer.controller._metrics import (
-    ControllerMetrics,
-    count_leader,
-    observing_manager,
-    observing_task,
-    write_counter,
-)
+from informer.controller._metrics import ControllerMetrics, count_leader, families_of, observing_manager, write_counter
 from informer.controller._names import function_name, require_field_manager, require_lease_name
 from informer.controller._runner import Runner
 from informer.controller._signals import on_signals
@@ -665,12 +659,12 @@ class Manager:
             async with TaskGroup() as background:
                 warnings = report_troubles(events, self._troubles, self._quarantines)
                 tasks = [
-                    background.create_task(events.run(), name="events"),
+                    background.create_task(events.delivery.run(), name="events"),
                     background.create_task(warnings, name="lasting warnings"),
                 ]
                 with listening(self._api, writer.add_unseen):
                     await self._run_controllers()
-                await events.flush(_EVENT_SECONDS)
+                await events.delivery.flush(_EVENT_SECONDS)
                 for task in tasks:
                     task.cancel()
         finally:
@@ -711,7 +705,7 @@ class Manager:
             self._group.create_task(self._run_task(task, self._writer.leadership), name=f"task {task.name}")
 
     async def _run_task(self, task: LeaderTask, leadership: Leadership) -> None:
-        with observing_task(self._registry, task.name, task.gauges):
+        with families_of(self._registry).observing(f"task {task.name}", task.gauges):
             await task.run(leadership, self._gate.wait)
 
     async def _run_controller(self, controller: Runner, writer: Writer) -> None:

@@ -4,7 +4,7 @@ import os
 import weakref
 from collections import Counter as Tally
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -60,6 +60,15 @@ class _Families:
     controllers: list[tuple[str, Callable[[], Gauges | TaskGauges]]] = field(factory=list)
     managers: Tally[str] = field(factory=Tally)
 
+    @contextmanager
+    def observing(self, name: str, read: Callable[[], Gauges | TaskGauges]) -> Iterator[None]:
+        """Include a controller in the gauges during the block. A task counts as a controller with one key."""
+        self.controllers.append((name, read))
+        try:
+            yield
+        finally:
+            self.controllers.remove((name, read))
+
     def describe(self) -> list[Any]:
         """Return no descriptions, so that registering this collector does not call `collect`."""
         return []
@@ -83,58 +92,37 @@ _known: weakref.WeakKeyDictionary[CollectorRegistry, _Families] = weakref.WeakKe
 
 
 class ControllerMetrics:
-    """Records the metrics of one controller. Without a registry, every method does nothing."""
+    """Records the metrics of one controller."""
 
-    def __init__(self, registry: CollectorRegistry | None, name: str) -> None:
+    def __init__(self, registry: CollectorRegistry, name: str) -> None:
         self._name = name
-        self._families = families_of(registry) if registry is not None else None
+        self._families = families_of(registry)
         # Create each result's series now. `labels` is slower than incrementing, and a counter must start at 0, or an
         # alert would not see the first failure as an increase.
-        self._results = {result: self._families.reconciles.labels(name, result) for result in RESULTS if self._families}
+        self._results = {result: self._families.reconciles.labels(name, result) for result in RESULTS}
         self._histograms: dict[Any, Any] = {}
 
-    def observe(self, read: Callable[[], Gauges]) -> None:
-        """Include a controller in the gauges until `forget` is called."""
-        if self._families is not None:
-            self._families.controllers.append((self._name, read))
-
-    def forget(self, read: Callable[[], Gauges]) -> None:
-        """Remove a stopped controller from the gauges."""
-        if self._families is not None:
-            self._families.controllers.remove((self._name, read))
+    def observing(self, read: Callable[[], Gauges]) -> AbstractContextManager[None]:
+        """Include the controller in the gauges during a `with` block."""
+        return self._families.observing(self._name, read)
 
     def queued(self, seconds: float) -> None:
         """Record how long a key waited for a worker."""
-        if self._families is not None:
-            self._observe(self._families.queue_seconds, seconds)
+        self._observe(self._families.queue_seconds, seconds)
 
     def finished(self, result: str, seconds: float) -> None:
         """Record the result and duration of a reconcile."""
-        if self._families is not None:
-            self._results[result].inc()
-            self._observe(self._families.run_seconds, seconds)
+        self._results[result].inc()
+        self._observe(self._families.run_seconds, seconds)
 
     def unseen(self, seconds: float) -> None:
         """Record how long the caches took to reflect the writes of a reconcile."""
-        if self._families is not None:
-            self._observe(self._families.unseen_write_seconds, seconds)
+        self._observe(self._families.unseen_write_seconds, seconds)
 
     def _observe(self, family: Any, seconds: float) -> None:
         if family not in self._histograms:
             self._histograms[family] = family.labels(self._name)
         self._histograms[family].observe(seconds)
-
-
-@contextmanager
-def observing_task(registry: CollectorRegistry, name: str, read: Callable[[], TaskGauges]) -> Iterator[None]:
-    """Include a task of the leader in the gauges of failures, as if it were a controller with one key."""
-    observed = families_of(registry).controllers
-    entry = f"task {name}", read
-    observed.append(entry)
-    try:
-        yield
-    finally:
-        observed.remove(entry)
 
 
 @contextmanager

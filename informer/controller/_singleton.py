@@ -72,7 +72,7 @@ class SingletonRunner(Runner):
         timeout: float,
         backoff: Backoff,
         metrics: ControllerMetrics,
-        fight_backoff: bool = True,
+        fight_backoff: bool,
     ) -> None:
         super().__init__(
             None, name=name, workers=1, timeout=timeout, backoff=backoff, metrics=metrics, fight_backoff=fight_backoff

@@ -10,6 +10,8 @@ from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
+from prometheus_client import CollectorRegistry
+
 import eviction
 from informer import (
     Bookmark,
@@ -23,6 +25,7 @@ from informer import (
     WatchOptions,
 )
 from informer.controller import Backoff, Context, Controller, WorkQueue
+from informer.controller._gate import Gate
 from informer.controller._metrics import ControllerMetrics
 from tests.bench.objects import FIRST_VERSION, WORKLOADS, name, namespace
 from tests.bench.ours import CHECKS, PODS
@@ -192,14 +195,15 @@ async def controller(keys: int) -> dict[str, Any]:
         timeout=60.0,
         backoff=Backoff(),
         changed=None,
-        metrics=ControllerMetrics(None, "bench"),
+        metrics=ControllerMetrics(CollectorRegistry(), "bench"),
     )
     async with informer:
         await informer.wait_for_sync()
         for handler in informer._runtime.registrations:
             await handler.wait_for_sync()
         began = time.thread_time()
-        running = asyncio.create_task(one._run(Mock(informers=lambda: [informer])))
+        writer = Mock(informers=lambda: [informer])
+        running = asyncio.create_task(one._run(writer, Gate("bench", writer.informers, [one])))
         running.add_done_callback(lambda _: ended.set())  # or its failure would be a hang
         await ended.wait()
         spent = time.thread_time() - began

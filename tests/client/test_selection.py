@@ -88,7 +88,7 @@ async def test_read_by_name_ignores_other_objects() -> None:
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), faults.Answer(200, {"items": [widget("a"), widget("b")]}), times=None)
         unused: Any = None
-        writer = Writer(find_api_client(api), "test", unused, lambda: [factory.informer(WIDGETS)], unused, unused)
+        writer = Writer(find_api_client(api), "test", unused, lambda: [factory.informer(WIDGETS)], *[unused] * 5)
         assert [obj and obj.name for obj in [await writer.read(WIDGETS, f"shop/{name}") for name in "bc"]] == [
             "b",
             None,

@@ -17,7 +17,7 @@ def loop_time() -> float:
 
 
 def connection() -> ConnectionStatus:
-    return ConnectionStatus(clock=loop_time, now=lambda: datetime(2026, 1, 1, tzinfo=UTC), deadline=100.0)
+    return ConnectionStatus(clock=loop_time, deadline=100.0)
 
 
 @pytest.mark.parametrize(
@@ -57,10 +57,12 @@ async def test_connection_status_tracks_failures_and_last_contact():
     one.on_failure = lambda: woken.append(True)
     await asyncio.sleep(7)
     assert one.silence == 7
+    before = datetime.now(UTC)
     one.failed(REFUSED)
     one.failed(REFUSED)
     assert (one.failures, one.failing, one.last_error, len(woken)) == (2, True, REFUSED, 2)
-    assert one.last_error_at == datetime(2026, 1, 1, tzinfo=UTC)
+    assert one.last_error_at is not None
+    assert before <= one.last_error_at <= datetime.now(UTC)
     one.confirmed()
     assert (one.silence, one.failing, one.failures) == (0, True, 2)
     one.watch_opened()

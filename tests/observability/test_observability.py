@@ -46,14 +46,15 @@ def families() -> dict[str, tuple[str, str, frozenset[str]]]:
     counted.attempted(Outcome.EVICTED, 0.1)
     counted.throttled("interval")
     controllers = ControllerMetrics(registry, "widgets")
-    controllers.observe(lambda: Gauges(*[0] * len(Gauges._fields)))
     controllers.queued(0.1)
     controllers.finished("success", 0.1)
     controllers.unseen(0.1)
     count_leader(registry, "widgets", 1)
     write_counter(registry, "widgets")(WIDGETS, "apply", "sent")
     found = {}
-    for family in registry.collect():
+    with controllers.observing(lambda: Gauges(*[0] * len(Gauges._fields))):
+        families = list(registry.collect())
+    for family in families:
         samples = [sample for sample in family.samples if not sample.name.endswith("_created")]
         labels = frozenset(label for sample in samples for label in sample.labels) - {"le"}
         name = f"{family.name}_total" if family.type == "counter" else family.name

@@ -69,12 +69,9 @@ class _Pending:
 class Delivery:
     """Writes Events while `run` is running."""
 
-    def __init__(
-        self, api: Transport, kind_of: Callable[[Resource], Awaitable[str]], now: Callable[[], datetime]
-    ) -> None:
+    def __init__(self, api: Transport, kind_of: Callable[[Resource], Awaitable[str]]) -> None:
         self._api = api
         self._kind_of = kind_of
-        self._now = now
         self._pending: dict[Series, _Pending] = {}
         self._new: asyncio.Queue[Series] = asyncio.Queue()
         self._retries: asyncio.Queue[Series] = asyncio.Queue()
@@ -159,7 +156,7 @@ class Delivery:
 
     async def _write(self, series: Series, count: int) -> None:
         """Create the Event object, or add `count` occurrences to the existing one."""
-        stamp = self._now().astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        stamp = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         if series.written is not None and await self._add_to_count(series, count, stamp):
             return
         event = series.event

@@ -8,7 +8,6 @@ import re
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Set
 from contextlib import ExitStack
-from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
@@ -80,19 +79,14 @@ class EventRecorder:
         api: The Kubernetes client.
         component: The name of the reporter, which `kubectl describe` shows as "From".
         kind_of: Returns the kind of a resource. `kubectl describe` needs the kind to find the Event.
-        now: Returns the wall-clock time, with a time zone.
+
+    Attributes:
+        delivery: Writes the recorded Events while its `run` is running.
     """
 
-    def __init__(
-        self,
-        api: Transport,
-        component: str,
-        kind_of: Callable[[Resource], Awaitable[str]],
-        *,
-        now: Callable[[], datetime] = lambda: datetime.now(UTC),
-    ) -> None:
+    def __init__(self, api: Transport, component: str, kind_of: Callable[[Resource], Awaitable[str]]) -> None:
         self._component = component
-        self._delivery = Delivery(api, kind_of, now)
+        self.delivery = Delivery(api, kind_of)
         self._series: OrderedDict[str, Series] = OrderedDict()
         self._allowances: OrderedDict[tuple[str, bool, bool], _Allowance] = OrderedDict()
 
@@ -119,15 +113,13 @@ class EventRecorder:
             slug = re.sub(r"[^a-z0-9-]+", "-", obj.name.lower()).strip("-")[:200].rstrip("-")
             # The name is deterministic, so after a restart we increment the existing Event instead of adding another.
             name = f"{slug or resource.plural}.{digest}"
-            series = self._series[digest] = Series(
-                resource, self._event(name, resource, obj, reason, message, warning=warning)
-            )
+            series = self._series[digest] = Series(resource, self._event(name, resource, obj, reason, message))
             if len(self._series) > _KNOWN:
                 self._series.popitem(last=False)
         self._series.move_to_end(digest)
         if warning:
             series.event["type"] = "Warning"
-        self._delivery.add(series)
+        self.delivery.add(series)
 
     def _is_allowed(self, uid: str, reason: str, *, warning: bool) -> bool:
         """Take one token from an object's bucket. Return False if the bucket is empty."""
@@ -147,23 +139,8 @@ class EventRecorder:
         allowance.left -= 1
         return True
 
-    async def run(self) -> None:
-        """Write the queued Events until this task is cancelled."""
-        await self._delivery.run()
-
-    async def flush(self, seconds: float) -> None:
-        """Wait until all queued Events are written, but at most for `seconds`."""
-        await self._delivery.flush(seconds)
-
     def _event(
-        self,
-        name: str,
-        resource: Resource,
-        obj: KubeObject | QuarantinedObject,
-        reason: str,
-        message: str,
-        *,
-        warning: bool,
+        self, name: str, resource: Resource, obj: KubeObject | QuarantinedObject, reason: str, message: str
     ) -> dict[str, Any]:
         involved = {
             "apiVersion": resource.api_version,
@@ -177,7 +154,7 @@ class EventRecorder:
             "kind": "Event",
             "metadata": {"name": name, "namespace": obj.namespace or "default"},
             "involvedObject": {key: value for key, value in involved.items() if value},
-            "type": "Warning" if warning else "Normal",
+            "type": "Normal",
             "reason": reason,
             "message": message,
             "source": {"component": self._component},
@@ -212,9 +189,7 @@ class _Recoveries:
 
 
 async def report_troubles(
-    events: EventRecorder,
-    troubles: Callable[[], Iterable[Trouble]],
-    quarantines: Callable[[], Iterable[Quarantine]] = tuple,
+    events: EventRecorder, troubles: Callable[[], Iterable[Trouble]], quarantines: Callable[[], Iterable[Quarantine]]
 ) -> None:
     """Keep a Warning Event on each object that has a trouble, by renewing the Event before it expires.
 

@@ -131,7 +131,7 @@ async def test_quarantine_event_is_renewed_every_half_hour(server):
     """
     entry = await quarantined(server, checks=[checks.duration("spec.domain")])
     events = Mock(EventRecorder)
-    reporting = asyncio.create_task(report_troubles(events, lambda: [unreadable(entry)]))
+    reporting = asyncio.create_task(report_troubles(events, lambda: [unreadable(entry)], list))
     await asyncio.sleep(1795)
     assert events.record.call_count == 1
     await asyncio.sleep(1795)

@@ -29,7 +29,7 @@ from informer._models import write_back
 from informer._models.encoded import EncodedInstance, has_instances, instances_in
 from informer._models.overlay import Overlay
 from informer._models.position import Position, undeclared
-from informer._models.reader import Reader, UnfitError, trial_reader
+from informer._models.reader import Reader, UnfitError
 from informer._models.write_back import WriteBack, WriteMode
 from informer.controller._writes.conditions import CONDITIONS
 from informer.controller._writes.encode import dropped_fields, unset_defaults
@@ -305,16 +305,15 @@ class InstanceWriter:
     def _reconciled_object(self) -> KubeObject | None:
         return self.reconciled.object if self.reconciled else None
 
-    def _round_trip(self, resource: Resource, obj: KubeObject, classes: set[type], *, trial: bool = False) -> Any:
+    def _round_trip(self, resource: Resource, obj: KubeObject, classes: set[type]) -> Any:
         """Read an object with a model that contains one of these classes, and encode it again. None if no model can."""
         readers = [reader for reader in self._readers if reader.resource == resource]
         # Several models can contain a class such as `Metadata`. The instances' own model contains all their classes.
         readers.sort(key=lambda reader: sum(map(reader.has, classes)), reverse=True)
         for reader in readers:
             if any(map(reader.has, classes)):
-                chosen = trial_reader(resource, reader.hint) if trial else reader
                 with suppress(UnfitError):
-                    return self.snapshot(chosen.read(obj))
+                    return self.snapshot(reader.read(obj))
         return None
 
     def _metadata_was_read(self, written: dict[str, Any], read: dict[str, Any]) -> bool:

@@ -71,11 +71,9 @@ class Writer:
     informers: Callable[[], Sequence[SharedInformer[Any]]]
     kind_of: KindLookup
     events: EventRecorder
-    count: Callable[[Resource, str, Outcome], None] = lambda *_: None
-    awaited_informers: Callable[[], Sequence[SharedInformer[Any]]] = Factory(
-        lambda self: self.informers, takes_self=True
-    )
-    reconciled_informers: Callable[[], Mapping[str, SharedInformer[Any]]] = dict
+    count: Callable[[Resource, str, Outcome], None]
+    awaited_informers: Callable[[], Sequence[SharedInformer[Any]]]
+    reconciled_informers: Callable[[], Mapping[str, SharedInformer[Any]]]
     unseen: dict[ObjectId, LastWrite] = Factory(dict)
     blocking_rejected_at: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
     readers: dict[tuple[Resource, type], Reader[Any]] = Factory(dict)

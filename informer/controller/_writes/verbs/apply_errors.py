@@ -14,6 +14,7 @@ from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer.controller._writes.managed_fields import StepLookup, entries
 from informer.controller._writes.migration.field_migration import with_first_apply_entry
+from informer.controller._writes.noop.merge_patch import value_at
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.verbs.apply_spec import ApplySpec
 
@@ -113,8 +114,7 @@ def _forbids_field(cause: Mapping[str, str]) -> bool:
 
 def _map_at(value: Any, path: list[str]) -> Mapping[str, Any]:
     """Return the map at a path, or an empty map. Like a merge patch, this cannot follow a path into a list."""
-    for name in path:
-        value = value.get(name) if isinstance(value, Mapping) else None
+    value = value_at(value, tuple(path))
     return value if isinstance(value, Mapping) else {}
 
 

@@ -74,7 +74,7 @@ class _JsonPatch(MergePatch):
         if self._needs_content_of(state) or not _content(state):
             return False
         needed = [field for field in _SOMETIMES_NOT_CACHED if self._operations.may_depend_on(field)]
-        return all(_has_field(state, field) for field in needed)
+        return all(merge_patch.value_at(_content(state), field) for field in needed)
 
     def intended(self, base: Base | None) -> Mapping[str, Any]:
         """Return the merge patch that has the effect of the operations on the base."""
@@ -312,13 +312,6 @@ def _is_idempotent(operation: Operation) -> bool:
 
 def _may_be_list_item(path: Steps) -> bool:
     return bool(path) and (path[-1] == "-" or path[-1].isdecimal())
-
-
-def _has_field(state: Base, field: Steps) -> bool:
-    value: Any = _content(state)
-    for name in field:
-        value = value.get(name) or {}
-    return bool(value)
 
 
 def _reduced(value: Any, paths: Sequence[Steps]) -> Any:
