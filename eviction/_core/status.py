@@ -61,11 +61,8 @@ def read_response(status: int, headers: Any, body: Any, fallback: str = "") -> A
     for cause in listed if isinstance(listed, (list, tuple)) else ():
         reason = _get(cause, "reason")
         if isinstance(reason, str) and reason:
-            causes[reason] = (
-                f"{causes[reason]} {_text(_get(cause, 'message'))}"
-                if reason in causes
-                else _text(_get(cause, "message"))
-            )
+            said = _text(_get(cause, "message"))
+            causes[reason] = f"{causes[reason]} {said}" if reason in causes else said
     code = status or _integer(_get(tree, "code"))
     kind = _get(details, "kind")
     in_body = _integer(_get(details, "retryAfterSeconds")) or 0
