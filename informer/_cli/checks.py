@@ -8,7 +8,7 @@ from typing import Any
 
 from informer import checks
 from informer._cli.errors import CommandError, explain, one_line
-from informer._client.discovery import document
+from informer._client.discovery import CRDS, document
 from informer._client.http.transport import Transport
 from informer._codec import kube_yaml
 from informer._core.errors import ApiError
@@ -49,7 +49,7 @@ async def fetch_crd(api: Transport, resource: Resource, server: str, *, for_rule
     if not resource.group:
         raise CommandError(f"{resource} is built in and has no CRD; {advice}")
     try:
-        return await document(api, f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}")
+        return await document(api, f"{CRDS}/{name}")
     except ApiError as error:
         if error.status == 404:
             raise CommandError(

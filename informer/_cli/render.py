@@ -36,9 +36,9 @@ class Style:
         return f"\x1b[{_CODES[role]}m{text}\x1b[0m" if self.colours and text else text
 
 
-def count(number: int, one: str, many: str = "") -> str:
+def count(number: int, one: str) -> str:
     """Format a number with the singular or plural of a noun, such as `1 object` or `2,000 objects`."""
-    return f"{number:,} {one if number == 1 else many or one + 's'}"
+    return f"{number:,} {one if number == 1 else one + 's'}"
 
 
 def table(

@@ -1,12 +1,11 @@
 """Makes a `FakeCluster` serve the resource that a stored CustomResourceDefinition (CRD) describes."""
 
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Any
 
 from informer._core.resource import Resource
+from informer.resources import CUSTOM_RESOURCE_DEFINITIONS
 from informer.testing._cluster import FakeCluster
-
-CRDS: Final = Resource("apiextensions.k8s.io", "v1", "customresourcedefinitions", namespaced=False)
 
 
 def install(cluster: FakeCluster, name: str, crd: Mapping[str, Any] | None, served: Collection[Resource]) -> None:
@@ -30,7 +29,7 @@ def install(cluster: FakeCluster, name: str, crd: Mapping[str, Any] | None, serv
             cluster.add_resource(resource, status="status" in subresources, scale="scale" in subresources)
     if crd is not None:
         # This write calls `install` once more, and the second patch is a no-op.
-        cluster.patch(CRDS, name, {"status": _established(crd)})
+        cluster.patch(CUSTOM_RESOURCE_DEFINITIONS, name, {"status": _established(crd)})
 
 
 def _served_versions(name: str, spec: Mapping[str, Any]) -> Mapping[Resource, Collection[str]]:

@@ -11,10 +11,8 @@ from informer._core.tasks import create_task
 from informer._informers.options import InformerOptions
 from informer.controller import Manager, NotLeaderError
 from informer.controller._leaderelection.elector import own_namespace
+from informer.resources import EVENTS, LEASES
 from informer.testing._server import FakeApiServer
-
-LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
-EVENTS = Resource("", "v1", "events", kind="Event")
 
 _PATIENCE = 300.0
 

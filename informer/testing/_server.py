@@ -13,6 +13,7 @@ from attrs import frozen
 from informer._core.loop_thread import LoopThread
 from informer._core.resource import Resource
 from informer.controller._manager import LAST_ENTERED
+from informer.resources import CUSTOM_RESOURCE_DEFINITIONS
 from informer.testing import _crds as crds
 from informer.testing._apiserver import api_errors, rbac
 from informer.testing._apiserver.encoding import encode
@@ -439,7 +440,7 @@ class FakeApiServer(FakeCluster):
         await self._router.answer(exchange)
 
     def _after_write(self, served: Served, key: Key) -> None:
-        if self.install_crds and served.resource == crds.CRDS:
+        if self.install_crds and served.resource == CUSTOM_RESOURCE_DEFINITIONS:
             stored = served.table.objects.get(key)
             crds.install(self, key[1], stored.tree if stored else None, [one.resource for one in self._served.values()])
 

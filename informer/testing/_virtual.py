@@ -9,12 +9,12 @@ import concurrent.futures
 import math
 import selectors
 import time
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from attrs import define, field, frozen
+from attrs import define
 
 from informer._core.timers import VirtualTime
 
@@ -60,7 +60,9 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop, VirtualTime):
         self._jobs = 0
         self._executor: concurrent.futures.ThreadPoolExecutor | None = None
         self.wait_for_threads = True
-        self._limits = _Limits(grace, silence_limit, job_limit)
+        self._grace = grace
+        self._silence_limit = silence_limit
+        self._job_limit = job_limit
         super().__init__(_JumpingSelector(self))
 
     def time(self) -> float:
@@ -124,39 +126,32 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop, VirtualTime):
         return self._jobs == 0 or not self.wait_for_threads
 
 
-@frozen
-class _Limits:
-    grace: float
-    silence: float
-    job: float
-
-
-@define
-class _JumpingSelector(selectors.BaseSelector):
+class _JumpingSelector(selectors.DefaultSelector):
     """A selector that advances the loop's virtual clock when the loop asks it to block until the next timer."""
 
-    loop: VirtualTimeLoop
-    real: selectors.BaseSelector = field(factory=selectors.DefaultSelector)
+    def __init__(self, loop: VirtualTimeLoop) -> None:
+        super().__init__()
+        self.loop = loop
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        events = self.real.select(0)
+        events = super().select(0)
         if events or (timeout is not None and timeout <= 0):
             return events
-        loop, limits = self.loop, self.loop._limits  # the selector is part of the loop
+        loop = self.loop  # the selector is part of the loop
         if not loop._time_may_pass():
-            return self._wait_for_job(limits.job)
+            return self._wait_for_job(loop._job_limit)
         if timeout is None:
             # A thread that the loop does not track could still wake it, so wait a while before reporting a deadlock.
-            if events := self._listen(limits.silence):
+            if events := self._listen(loop._silence_limit):
                 return events
             raise DeadlockError(f"nothing can happen any more: no timer, no I/O, no running thread.\n{_waiting(loop)}")
         # The loop's own wake-up pipe is always registered, so any further file is a socket.
-        files = self.real.get_map()
+        files = self.get_map()
         if len(files) > 1:
             # A socket that waits to become writable is usually still connecting. A connection attempt always gets a
             # result, so it is worth waiting longer.
             connecting = any(key.events & selectors.EVENT_WRITE for key in files.values())
-            if events := self.real.select(limits.grace * 20 if connecting else limits.grace):
+            if events := super().select(loop._grace * 20 if connecting else loop._grace):
                 return events
         loop._jump(timeout)
         return []
@@ -173,24 +168,9 @@ class _JumpingSelector(selectors.BaseSelector):
         # A signal can make `select` return early without any events.
         deadline = time.monotonic() + limit
         while (left := deadline - time.monotonic()) > 0:
-            if events := self.real.select(left):
+            if events := super().select(left):
                 return events
         return []
-
-    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        return self.real.register(fileobj, events, data)
-
-    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
-        return self.real.unregister(fileobj)
-
-    def modify(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        return self.real.modify(fileobj, events, data)
-
-    def get_map(self) -> Mapping[Any, selectors.SelectorKey]:
-        return self.real.get_map()
-
-    def close(self) -> None:
-        self.real.close()
 
 
 def _waiting(loop: asyncio.AbstractEventLoop) -> str:
@@ -218,8 +198,7 @@ def run[T](coro: Coroutine[Any, Any, T], *, debug: bool | None = None) -> T:
         DeadlockError: All tasks are waiting for something that cannot happen, or nothing has happened for 60 real
             seconds while an executor job is running.
     """
-    with asyncio.Runner(loop_factory=VirtualTimeLoop, debug=debug) as runner:
-        return runner.run(coro)
+    return asyncio.run(coro, debug=debug, loop_factory=VirtualTimeLoop)
 
 
 def now() -> datetime:

@@ -14,7 +14,8 @@ from attrs import Factory, define, field
 
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector
-from informer.testing._apiserver.api_errors import StatusError, details, group_resource
+from informer.testing._apiserver.api_errors import StatusError, conflict, details, group_resource, namespace_terminating
+from informer.testing._apiserver.scale import selector_text
 from informer.testing._server import FakeApiServer, SubresourceCall
 from informer.testing.faults import Answer, Rule, match
 
@@ -113,7 +114,7 @@ class FakeEvictions:
         # `kubectl drain --dry-run=server` sends the option in the body, and other clients send it in the URL.
         dry_run = call.request.query.get("dryRun") == "All" or bool(options.get("dryRun"))
         if call.namespace in self.terminating:
-            _namespace_terminating(call)
+            raise namespace_terminating(PODS, call.name, call.namespace)
         pod = self.server.get(PODS, call.name, namespace=call.namespace)
         for refusal, when in self._denials:
             if when(pod):
@@ -125,8 +126,7 @@ class FakeEvictions:
         wanted, uid = (options.get("preconditions") or {}).get("uid"), pod["metadata"]["uid"]
         if wanted is not None and wanted != uid:
             why = f"Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}"
-            text = f'Operation cannot be fulfilled on pods "{call.name}": {why}'
-            raise StatusError(409, "Conflict", text, details=details(PODS, call.name))
+            raise conflict(PODS, call.name, why)
         if not dry_run:
             self.server.delete(PODS, call.name, namespace=call.namespace)
             self.evicted.append(f"{call.namespace}/{call.name}")
@@ -238,20 +238,12 @@ def _selects(budget: Mapping[str, Any], labels: Mapping[str, str], version: str)
     selector = budget["spec"].get("selector")
     if selector is None:
         return False
-    parts = [f"{key}={value}" for key, value in (selector.get("matchLabels") or {}).items()]
-    for one in selector.get("matchExpressions") or ():
-        key, values = one["key"], ",".join(one.get("values") or ())
-        texts = {
-            "In": f"{key} in ({values})",
-            "NotIn": f"{key} notin ({values})",
-            "Exists": key,
-            "DoesNotExist": f"!{key}",
-        }
-        if one.get("operator") not in texts:
-            return False  # an invalid selector matches no pod
-        parts.append(texts[one["operator"]])
+    try:
+        text = selector_text({name: selector.get(name) or {} for name in ("matchLabels", "matchExpressions")})
+    except KeyError:
+        return False  # an invalid selector matches no pod
     # An empty selector matches every pod in policy/v1, and no pod in policy/v1beta1.
-    return bool(parts or version != "v1beta1") and compile_label_selector(",".join(parts))(labels)
+    return bool(text or version != "v1beta1") and compile_label_selector(text)(labels)
 
 
 def _too_many_requests(cause: str, retry_after: int | None = None) -> NoReturn:
@@ -264,16 +256,3 @@ def _too_many_requests(cause: str, retry_after: int | None = None) -> NoReturn:
 def _forbidden(resource: Resource, name: str, why: str) -> NoReturn:
     text = f'{group_resource(resource)} "{name}" is forbidden: {why}'
     raise StatusError(403, "Forbidden", text, details=details(resource, name, kind="poddisruptionbudget"))
-
-
-def _namespace_terminating(call: SubresourceCall) -> NoReturn:
-    why = f"unable to create new content in namespace {call.namespace} because it is being terminated"
-    causes = [
-        {
-            "reason": "NamespaceTerminating",
-            "message": f"namespace {call.namespace} is being terminated",
-            "field": "metadata.namespace",
-        }
-    ]
-    text = f'pods "{call.name}" is forbidden: {why}'
-    raise StatusError(403, "Forbidden", text, details=details(PODS, call.name, causes=causes))

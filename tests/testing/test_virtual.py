@@ -305,10 +305,15 @@ def test_clock_waits_for_open_sockets_before_a_jump(files: int, news: list[str],
     """When sockets are open, `VirtualTimeLoop` should wait briefly for real I/O before it advances virtual time to the
     next timer. Without sockets, it should advance at once.
     """
-    loop, kernel = VirtualTimeLoop(), SlowKernel()
+
+    class Selector(_JumpingSelector, SlowKernel):
+        pass
+
+    loop = VirtualTimeLoop()
+    kernel = Selector(loop)
     kernel.files, kernel.news = files, news
     try:
-        assert _JumpingSelector(loop, kernel).select(30) == events
+        assert kernel.select(30) == events
         assert loop.time() == START + passed
     finally:
         kernel.close()

@@ -4,7 +4,7 @@ aiohttp leaves the reader waiting forever if the session is closed, or if a chun
 """
 
 import asyncio
-from collections.abc import Awaitable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from typing import Any
@@ -43,15 +43,6 @@ def reported(response: Any) -> Iterator[None]:
                 closed.set_result(None)
 
 
-async def read[T](reading: Awaitable[T]) -> T:
-    """Await a read of a body, with the errors of `closed_as_broken`."""
-    try:
-        return await reading
-    except Exception:
-        with closed_as_broken():
-            raise
-
-
 @contextmanager
 def closed_as_broken() -> Iterator[None]:
     """Raise a `ClientPayloadError` that quotes nothing if a read meets a closed connection or an unparsable body."""
@@ -68,7 +59,6 @@ def closed_as_broken() -> Iterator[None]:
 
 
 def _broken() -> Exception:
-
     return aiohttp.ClientPayloadError("the connection ended before the answer")
 
 

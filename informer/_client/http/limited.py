@@ -30,7 +30,11 @@ class LimitedBody:
         Raises:
             AnswerTooLargeError: The body continues after the limit. The bytes up to the limit have been returned.
         """
-        chunk: bytes = await disconnects.read(self._content.read(min(most, self._limit - self.size) or 1))
+        try:
+            chunk: bytes = await self._content.read(min(most, self._limit - self.size) or 1)
+        except Exception:
+            with disconnects.closed_as_broken():
+                raise
         self.size += len(chunk)
         if self.size > self._limit:
             message = f"{self._what}: the response is larger than {self._limit} bytes"

@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from email.utils import format_datetime
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from aiohttp import web
 from attrs import Factory, define
@@ -217,7 +217,8 @@ class Exchange:
             transport.abort()
         elif transport is not None and end is End.DROP:
             transport.close()
-        await _for_ever()
+        # The handler's task is cancelled when the connection closes or the server stops.
+        await asyncio.get_running_loop().create_future()
 
     async def _send(self, data: bytes) -> None:
         if data:
@@ -250,9 +251,3 @@ def _through(one: Filter, send: Send) -> Send:
         await one(data, send)
 
     return sender
-
-
-async def _for_ever() -> NoReturn:
-    # The handler's task is cancelled when the connection closes or the server stops.
-    await asyncio.get_running_loop().create_future()
-    raise AssertionError("unreachable")

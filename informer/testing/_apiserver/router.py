@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from attrs import Factory, define
 
 from informer._core.resource import Resource
+from informer.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS
 from informer.testing._apiserver import api_errors, discovery
 from informer.testing._apiserver.exchange import Exchange
 from informer.testing._apiserver.objects import Objects, Served, Subresource
@@ -15,8 +16,6 @@ from informer.testing._apiserver.watches import WatchServer
 from informer.testing.faults import Faults, Match, match
 
 USER = "system:serviceaccount:default:operator"
-_CRDS = Resource("apiextensions.k8s.io", "v1", "customresourcedefinitions", namespaced=False)
-_API_SERVICES = Resource("apiregistration.k8s.io", "v1", "apiservices", namespaced=False)
 
 
 @define(eq=False)
@@ -51,8 +50,8 @@ class Router:
     def asks_for_removed_definition(self, request: RecordedRequest) -> bool:
         """True for a GET of the CRD or the APIService of a resource that was removed."""
         return request.verb == "get" and any(
-            (request._asks_for(_CRDS) and request.name == f"{plural}.{group}")
-            or (request._asks_for(_API_SERVICES) and request.name == f"{version}.{group}")
+            (request._asks_for(CUSTOM_RESOURCE_DEFINITIONS) and request.name == f"{plural}.{group}")
+            or (request._asks_for(API_SERVICES) and request.name == f"{version}.{group}")
             for group, version, plural in self.removed
         )
 
@@ -65,7 +64,7 @@ class Router:
             return
         served = self.served.get((request.group, request.version, request.plural))
         if served is None and self.asks_for_removed_definition(request):
-            raise api_errors.not_found(_CRDS if request._asks_for(_CRDS) else _API_SERVICES, request.name)
+            raise api_errors.not_found(Resource(request.group, request.version, request.plural), request.name)
         if served is None or (request.namespace and not served.resource.namespaced):
             raise api_errors.no_such_resource()
         if served.resource.namespaced and not request.namespace and request.verb not in ("list", "watch"):

@@ -18,7 +18,7 @@ def read(served: Served, stored: Stored) -> Object:
     """Return the Scale of an object."""
     spec, status = stored.tree.get("spec") or {}, stored.tree.get("status") or {}
     replicas = spec.get("replicas", 1 if served.built_in else 0)
-    selector = _selector_text(spec.get("selector") or {}) if served.built_in else ""
+    selector = selector_text(spec.get("selector") or {}) if served.built_in else ""
     return {
         "kind": SCALES.kind,
         "apiVersion": SCALES.api_version,
@@ -55,7 +55,7 @@ def update(objects: Objects, served: Served, key: Key, scale: Mapping[str, Any],
     return read(served, objects.patch(served, key, change, options))
 
 
-def _selector_text(selector: Mapping[str, Any]) -> str:
+def selector_text(selector: Mapping[str, Any]) -> str:
     """Format a label selector as a string for `kubectl -l`. A ReplicationController's selector is a plain map."""
     labels = selector.get("matchLabels", {} if "matchExpressions" in selector else selector)
     terms = [(name, f"{name}={value}") for name, value in labels.items()]
