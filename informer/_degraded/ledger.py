@@ -90,7 +90,7 @@ class Ledger:
         finally:
             self._callbacks.remove(callback)
 
-    def claim(self, resource: Resource, refusals: Counter[str] | None = None) -> Container[str]:
+    def claim(self, resource: Resource, refusals: Counter[str]) -> Container[str]:
         """Bind the quarantine to one wrapper, and return a live view of the quarantined keys for fast lookups.
 
         Args:
@@ -107,7 +107,7 @@ class Ledger:
                 " create a separate Quarantine for each"
             )
         self.resource = resource
-        self._refusals = self._refusals if refusals is None else refusals
+        self._refusals = refusals
         return self.entries
 
     def known_bad(self, item: Item[KubeObject]) -> QuarantinedObject | None:
@@ -254,12 +254,9 @@ class Ledger:
         return self._reminder_error
 
     def _note(self, key: str) -> None:
+        """Number the update of an entry, and replace its culprits with the validator's new refusals."""
         self._count += 1
         self._recorded_at[key] = self._count
-        self._take_refusals(key)
-
-    def _take_refusals(self, key: str) -> None:
-        """Replace the culprits of the object that has just been validated with the validator's new refusals."""
         culprits = tuple(self._refusals)
         self._refusals.clear()
         self._culprit_counts.update(culprits)

@@ -4,7 +4,7 @@ preflight or a CI job.
 
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from typing import Any, cast
+from typing import Any
 
 from attrs import evolve, frozen
 
@@ -18,8 +18,6 @@ from informer._degraded.quarantine import ledger_of
 from informer._listerwatcher import timeouts
 from informer._listerwatcher.paging import pages
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, Withheld
-from informer._listerwatcher.source_info import SourceInfo
-from informer._models.reader import Reader
 from informer.checks._field_checks import Check
 
 
@@ -78,13 +76,11 @@ async def scan(
     if request_timeout < 1:
         raise ValueError(f"request_timeout must be at least 1 second, not {request_timeout!r}")
     checks = tuple(checks)
-    if model is not None:
-        if decode is not None:
-            raise TypeError("pass model= or decode=, not both")
-        decode = Reader(model, source.resource, metadata_only=SourceInfo.of(source).metadata_only)
+    # The overloads of the wrapper take only one of these two, and it raises if both are given.
+    decoding: dict[str, Any] = {"model": model, "decode": decode}
 
     async def attempt(limit: int | None) -> ScanReport:
-        checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks)
+        checking = DegradedListerWatcher(source, checks=checks, **decoding)
         ledger_of(checking.quarantine).is_silent = True
         return await _report(checking, ListOptions(limit=limit, request_timeout=request_timeout))
 

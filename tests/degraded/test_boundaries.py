@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+from collections import Counter
 
 import pytest
 from attrs import frozen
@@ -46,7 +47,7 @@ async def test_error_says_that_all_objects_of_a_resource_are_invalid():
     resource that says "all 2 objects".
     """
     quarantine = Quarantine()
-    quarantine._ledger.claim(WIDGETS)
+    quarantine._ledger.claim(WIDGETS, Counter())
     for name in "ab":
         quarantine._ledger.record(bad(name), [Problem((), "", "invalid")])
     quarantine._ledger.note_good(any_good=False)

@@ -2,6 +2,7 @@ import asyncio
 import itertools
 import logging
 import shlex
+from collections import Counter
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -25,7 +26,7 @@ DYING = {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["f"]}
 
 def claimed(**options: object) -> Quarantine:
     quarantine = Quarantine(**options)
-    quarantine._ledger.claim(WIDGETS)
+    quarantine._ledger.claim(WIDGETS, Counter())
     return quarantine
 
 
