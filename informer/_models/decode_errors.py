@@ -7,10 +7,11 @@ A path is used only if it exists in the object. The function may have decoded on
 command for the wrong field would do harm. Any other exception becomes one problem without a path.
 """
 
+import json
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+from functools import cache, partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -25,6 +26,7 @@ type Decode = Callable[[bytes], object]
 
 _OUR_PACKAGE = __name__.partition(".")[0]
 _MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason
+_FIRST_PYDANTIC_ERRORS = 10_000  # one problem can stand for the errors of all the branches of a union
 _MAX_PYDANTIC_ERRORS = 1_000_000  # listing them takes 400 MB
 TOO_MANY_ERRORS_TYPE = "too_many_errors"
 _TOO_MANY_ERRORS = "pydantic has found more than 1,000,000 errors, which are too many to locate"
@@ -59,8 +61,8 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
         values = fields.Values(raw)
         found = _from_pydantic(error, values) or first_findings(_from_cattrs(error, values, ()))
         found = found or _from_msgspec(error, raw, decode)
-        if decode and _paths_start_below_root(found, error, raw, decode):
-            found = [evolve(problem, no_command=_ONLY_A_PART) for problem in found]
+        if decode and (doubt := _doubt_about_paths(found, error, raw, decode)):
+            found = [evolve(problem, no_command=doubt) for problem in found]
     except Exception:  # noqa: BLE001 - the exception only looked like a decoder's
         found = []
     if found:
@@ -70,20 +72,22 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
     return [Problem((), "", describe_bug(error))]
 
 
-def _paths_start_below_root(problems: Iterable[Problem], error: Exception, raw: bytes, decode: Decode) -> bool:
-    """Return whether the error stays the same if the top-level field that it seems to name gets another value."""
+def _doubt_about_paths(problems: Iterable[Problem], error: Any, raw: bytes, decode: Decode) -> str:
+    """Return why no fix command is safe, unless another value in the top-level field of the paths changes the error."""
     if isinstance(error, BaseExceptionGroup):
-        return False  # its message only counts the errors, so it cannot be compared
+        return ""  # its message only counts the errors, so it cannot be compared
     key = next((problem.path[0] for problem in problems if problem.path), None)
     if not isinstance(key, str):
-        return False
+        return ""
     top_level = {name: msgspec.Raw(value) for name, value in fields.object_members(raw).items()}
     if key in top_level and raw.count(msgspec.json.encode(key)) == 1:
-        return False  # no part has a field of this name
+        return ""  # no part has a field of this name
+    if hasattr(error, "error_count") and error.error_count() > _FIRST_PYDANTIC_ERRORS:
+        return "use kubectl edit"  # a trial could build and format all the errors again
     # Removing the field could make the copy valid, and a decoder with side effects would then act on it.
     is_boolean = fields.value_at(raw, (key,)) in {b"true", b"false"}
     top_level[key] = msgspec.Raw(b"[[]]" if is_boolean else b"true")
-    return _fails_alike(decode, error, msgspec.json.encode(top_level))
+    return _ONLY_A_PART if _fails_alike(decode, error, msgspec.json.encode(top_level)) else ""
 
 
 def describe(error: BaseException) -> str:
@@ -221,13 +225,8 @@ def _fails_alike(decode: Decode, error: Exception, raw: bytes) -> bool:
     try:
         decode(raw)
     except Exception as again:  # noqa: BLE001 - a different error only means "no"
-        # The message of a pydantic error lists all its entries, which takes a second for 750,000.
-        return _error_count(again) == _error_count(error) and str(again) == str(error)
+        return str(again) == str(error)
     return False
-
-
-def _error_count(error: Any) -> int:
-    return int(error.error_count()) if hasattr(error, "error_count") else 1
 
 
 def _resolve_path(
@@ -304,7 +303,8 @@ def _truncate_after_invalid_entry(raw: bytes, path: Path, fails_alike: Callable[
 def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
     if not callable(getattr(error, "errors", None)):
         return []
-    problems = [_pydantic_problem(details, values) for details in first_findings(pydantic_errors(error))]
+    decode_json = cache(raw_json.decode_json)  # all the errors may be within one large value
+    problems = [_pydantic_problem(details, values, decode_json) for details in first_findings(pydantic_errors(error))]
     # Each branch of a union reports its own error, and a value of any branch's type would fix the field.
     types: dict[Path, list[JsonType]] = {}
     for problem in problems:
@@ -315,13 +315,22 @@ def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 
-def pydantic_errors(error: Any) -> list[Any]:
-    """Return the entries of a `ValidationError`. pydantic cannot return only the first, and URLs would triple the time."""
+def pydantic_errors(error: Any, *, complete: bool = False) -> list[Any]:
+    """Return the entries of a `ValidationError`. Of very many, return only the first, without `input`, unless `complete`."""
     if not type(error).__module__.startswith("pydantic_core"):
         return [*error.errors()]
     if error.error_count() > _MAX_PYDANTIC_ERRORS:
         return [{"type": TOO_MANY_ERRORS_TYPE, "loc": (), "msg": _TOO_MANY_ERRORS, "input": None}]
-    entries: list[Any] = error.errors(include_url=False)
+    if complete or error.error_count() <= _FIRST_PYDANTIC_ERRORS:
+        return [*error.errors(include_url=False)]
+    # pydantic cannot list only the first entries, but it writes JSON three times as fast as it creates dicts.
+    text = error.json(include_url=False, include_input=False)
+    decoder = json.JSONDecoder()
+    entries = []
+    end = 0
+    for _ in range(_FIRST_PYDANTIC_ERRORS):
+        entry, end = decoder.raw_decode(text, end + 1)  # after the bracket or a comma
+        entries.append({**entry, "loc": tuple(entry["loc"])})
     return entries
 
 
@@ -333,7 +342,7 @@ def pydantic_message(details: Mapping[str, Any]) -> str:
     return message if details.get("type") == "string_pattern_mismatch" else mask_message(message)
 
 
-def _pydantic_problem(details: Any, values: fields.Values) -> Problem:
+def _pydantic_problem(details: Any, values: fields.Values, decode_json: Decode) -> Problem:
     reason = pydantic_message(details)
     kind = str(details.get("type"))
     location = details["loc"]
@@ -344,7 +353,7 @@ def _pydantic_problem(details: Any, values: fields.Values) -> Problem:
     path, value = _existing_prefix(values, location)
     if path and (last == "[key]" or kind == "extra_forbidden"):
         return Problem(path, _text(value), reason, no_command="its name is refused, not its value")
-    if not _is_about_value(details, path, value):
+    if not _is_about_value(details, path, value, decode_json):
         return Problem((), "", f"{'.'.join(map(str, location))}: {reason}" if location else reason)
 
     if kind in {"too_short", "too_long"}:
@@ -364,7 +373,7 @@ def _existing_prefix(values: fields.Values, location: Iterable[Any]) -> tuple[Pa
     return path, (values.at(path) or b"") if path else b""
 
 
-def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
+def _is_about_value(details: Any, path: Path, value: bytes, decode_json: Decode) -> bool:
     """Return whether an error rejects `value`, which is at the existing prefix of the error's location."""
     if not path:
         return False
@@ -374,7 +383,7 @@ def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
         return True  # nothing is inside a scalar, so the remaining steps name a branch of a union
     # The remaining steps may lead to something inside the value. They name a union's branch only if the error's input
     # is the value itself.
-    return bool(details.get("type") != "missing" and details.get("input") == raw_json.decode_json(value))
+    return bool(details.get("type") != "missing" and details.get("input") == decode_json(value))
 
 
 # ---------------------------------------------------------------------- cattrs

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Self, overload
 
 from informer._models.leaves import leaf_type
 from informer.checks import _field_checks as field_checks
-from informer.checks._formats import DurationError, parse_duration
+from informer.checks._formats import nanoseconds_or_problem
 
 _MICROSECOND = timedelta(microseconds=1)
 
@@ -67,10 +67,9 @@ class Duration(timedelta):
         """
         if not isinstance(text, str):
             raise TypeError(f"text must be a string such as '10m', not {type(text).__name__}")
-        try:
-            nanoseconds = parse_duration(str.__str__(text))
-        except DurationError as error:
-            raise ValueError(str(error)) from None
+        nanoseconds = nanoseconds_or_problem(str.__str__(text))
+        if isinstance(nanoseconds, str):  # raised only here, because cattrs keeps the frames of each invalid item
+            raise ValueError(nanoseconds)  # noqa: TRY004 - the string is a reason, not a wrong argument
         microseconds = max(abs(nanoseconds) // 1000, 1) if nanoseconds else 0
         return cls(microseconds=-microseconds if nanoseconds < 0 else microseconds)
 

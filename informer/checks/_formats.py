@@ -42,53 +42,49 @@ _TERM = re.compile(r"([0-9]*)(\.[0-9]*)?([^0-9.]*)")
 _LIMIT = 1 << 63
 
 
-class DurationError(ValueError):
-    """A string is not a valid Go duration. The message says why."""
-
-
 def parse_duration(text: str) -> int:
     """Parse a Go duration, such as `1h30m` or `-1.5h`, and return it in nanoseconds.
 
-    The result equals that of `time.ParseDuration`, including its floating-point rounding of fractions.
-
     Raises:
-        DurationError: Go would reject the string, for example because it overflows a signed 64-bit integer.
+        ValueError: Go would reject the string, for example because it overflows a signed 64-bit integer.
     """
+    if isinstance(result := nanoseconds_or_problem(text), str):
+        raise ValueError(result)  # noqa: TRY004 - the string is a reason, not a wrong argument
+    return result
+
+
+def nanoseconds_or_problem(text: str) -> int | str:
+    """Return the result of `time.ParseDuration`, including its rounding of fractions, or why it rejects the string."""
     sign, rest = text[:1], text
     if sign in {"-", "+"}:
         rest = text[1:]
     if rest == "0":
         return 0
     if not rest:
-        raise DurationError(_EMPTY_DURATION)
+        return _EMPTY_DURATION
     total, position = 0, 0
     while position < len(rest):
         match = _TERM.match(rest, position)
         assert match is not None  # the pattern matches everything, if only as nothing
         whole, fraction, unit = match.groups()
         if not whole and fraction in {None, "."}:
-            raise DurationError(_MISSING_NUMBER)
+            return _MISSING_NUMBER
         if not unit:
-            raise DurationError(_MISSING_UNIT)
+            return _MISSING_UNIT
         if unit not in _UNITS:
-            raise DurationError(_UNKNOWN_UNIT)
-        total += _whole(whole) * _UNITS[unit] + (_fraction(fraction, _UNITS[unit]) if fraction else 0)
+            return _UNKNOWN_UNIT
+        whole = whole.lstrip("0")  # Go accepts any number of zeros, but `int()` rejects more than 4,300 digits
+        if len(whole) > 19:
+            return _TOO_LONG
+        total += int(whole or "0") * _UNITS[unit] + (_fraction(fraction, _UNITS[unit]) if fraction else 0)
         if total > _LIMIT:
-            raise DurationError(_TOO_LONG)
+            return _TOO_LONG
         position = match.end()
     if sign == "-":
         return -total
     if total == _LIMIT:
-        raise DurationError(_TOO_LONG)
+        return _TOO_LONG
     return total
-
-
-def _whole(digits: str) -> int:
-    # Go accepts any number of leading zeros, but Python's `int()` rejects more than 4,300 digits.
-    digits = digits.lstrip("0")
-    if len(digits) > 19:
-        raise DurationError(_TOO_LONG)
-    return int(digits or "0")
 
 
 def _fraction(text: str, unit: int) -> int:
@@ -106,11 +102,8 @@ def _fraction(text: str, unit: int) -> int:
 
 def duration_problem(text: str) -> str | None:
     """Return why Go's `time.ParseDuration` rejects a string, or None."""
-    try:
-        parse_duration(text)
-    except DurationError as error:
-        return str(error)
-    return None
+    result = nanoseconds_or_problem(text)
+    return result if isinstance(result, str) else None
 
 
 # Splits a quantity into number and suffix as resource.ParseQuantity does. Both may be empty, and any remaining input is

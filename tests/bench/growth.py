@@ -14,6 +14,7 @@ import pytest
 
 from informer.testing import run
 from tests.bench import growth_cases as jobs
+from tests.bench import growth_decoders as decoders
 from tests.bench import growth_models as models
 from tests.bench import growth_rejections as rejections
 
@@ -82,7 +83,6 @@ CASES = {
         Case(models.undeclared_keys, 12_500),
         Case(models.objects_in_union, 9_999),
         Case(models.distinct_quantities, 16_000),
-        Case(models.invalid_durations_with_pydantic, 30_000),
         Case(models.missing_fields_with_pydantic, 9_999),
         Case(models.deep_recursive_union, 75_000),
         Case(jobs.valid_objects, 1_000),
@@ -116,7 +116,7 @@ CASES = {
         Case(jobs.pdb_verdicts, 100),
         Case(jobs.pdbs_that_open, 100),
     )
-}
+} | {name: Case(job, usual_size) for name, job, usual_size in decoders.jobs()}
 
 
 def line(name: str) -> str:
@@ -126,7 +126,7 @@ def line(name: str) -> str:
     case.cost(usual_size)  # the first run also imports modules and fills caches
     usual, tenfold = case.cost(usual_size), case.cost(10 * usual_size)
     unit = case.meter.unit
-    return f"{name:<34}{usual_size:>10,}{usual:>10.2f} {unit}{tenfold:>10.2f} {unit}{tenfold / max(usual, 1e-6):>8.1f}"
+    return f"{name:<38}{usual_size:>10,}{usual:>10.2f} {unit}{tenfold:>10.2f} {unit}{tenfold / max(usual, 1e-6):>8.1f}"
 
 
 if __name__ == "__main__":
@@ -136,9 +136,9 @@ if __name__ == "__main__":
     if unknown := set(names) - CASES.keys():
         parser.error(f"no such job: {', '.join(sorted(unknown))}")
     logging.disable()
-    print(f"{'job':<34}{'size':>10}{'usual':>13}{'ten times':>13}{'ratio':>8}")
+    print(f"{'job':<38}{'size':>10}{'usual':>13}{'ten times':>13}{'ratio':>8}")
     for job in names:
         try:
             print(line(job), flush=True)
         except pytest.skip.Exception as skipped:
-            print(f"{job:<34}{skipped}")
+            print(f"{job:<38}{skipped}")

@@ -49,11 +49,6 @@ async def distinct_quantities(size: int, meter: Meter) -> None:
     assert _validate("attrs", list[Quantity], [*(f"{number}k" for number in range(size)), "x"], meter) == 1
 
 
-async def invalid_durations_with_pydantic(size: int, meter: Meter) -> None:
-    """Read a list of invalid durations into a pydantic class."""
-    assert _validate("pydantic", list[Duration], ["a:"] * size, meter) == min(size, 101)
-
-
 async def missing_fields_with_pydantic(size: int, meter: Meter) -> None:
     """Read empty objects into a pydantic class of nine required attributes."""
     assert _validate("pydantic", list[wide("pydantic", "field", 9, REQUIRED)], [{}] * size, meter)

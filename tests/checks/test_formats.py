@@ -27,7 +27,7 @@ NANOSECONDS = {
 def parsed(text: str) -> int | None:
     try:
         return formats.parse_duration(text)
-    except formats.DurationError:
+    except ValueError:
         return None
 
 
@@ -76,7 +76,7 @@ def test_fractional_duration_is_accurate_to_a_nanosecond_per_component(sign, par
     exact = sum(Fraction(f"{whole}.{fraction or 0}") * NANOSECONDS[unit] for whole, fraction, unit in parts)
     try:
         found = formats.parse_duration(text)
-    except formats.DurationError:
+    except ValueError:
         assert exact > 2**63 - 1 - len(parts), "only what does not fit is refused"
         return
     assert abs(abs(found) - exact) <= len(parts)

@@ -5,8 +5,9 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass
-from datetime import datetime
-from typing import Any, Literal, NotRequired, TypedDict
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 from unittest import mock
 
 import attrs
@@ -19,6 +20,7 @@ from informer._models import class_shape, decode_errors, keys, reader, spelling
 from informer._models.pydantic import spelling as pydantic_spelling
 from informer._models.pydantic.models import PydanticShape
 from informer._models.reader import Reader
+from tests.bench import growth_decoders
 from tests.bench import growth_models as jobs
 from tests.bench.growth_models import Branch, Twig, holding, wide
 from tests.models import reading
@@ -120,24 +122,74 @@ def test_decoder_errors_are_converted_up_to_the_101st(library, built):
     assert [problem.path for problem in validate(holding(["a:"] * 100))[1]] == [("it", n) for n in range(100)]
 
 
-def test_long_error_of_a_decoder_is_not_formatted():
-    """When a decoder is called again to confirm a path, it should not format an error that has more entries."""
+@pytest.fixture
+def few_errors_are_listed(monkeypatch):
+    """Makes 201 errors of pydantic count as very many."""
+    monkeypatch.setattr(decode_errors, "_FIRST_PYDANTIC_ERRORS", 200)
 
-    class ListedError(ValueError):
-        def error_count(self):
-            return len(self.args)
 
-        def errors(self):
-            return [{"type": "int_type", "loc": ("it", n), "msg": "no"} for n in self.args]
+@pytest.mark.usefixtures("few_errors_are_listed")
+def test_decoder_with_very_many_errors_is_called_once():
+    """When only a trial could confirm the paths of very many errors, it should offer no fix command instead."""
+    decode = mock.Mock(side_effect=pydantic_decoder(list[int]), __qualname__="decode")
+    found = Validator([], decode)(holding([{"it": 1}] * 201))[1]
+    assert (found[0].path, found[0].no_command, decode.call_count) == (("it", 0), "use kubectl edit", 1)
+    assert not Validator([], decode)(holding([{"it": 1}] * 200))[1][0].no_command
 
-        __str__ = mock.Mock(return_value="all entries")
 
-    def decode(raw):
-        raise ListedError(0)
+@pytest.mark.parametrize("as_model", [True, False])
+@pytest.mark.parametrize(
+    ("hint", "limit", "value"),
+    [
+        (list[Duration], None, ["a:", 1, "é"] * 100),
+        (int, {"ge": 1}, [0, "a", None] * 100),
+        (Decimal, {"le": Decimal("1.5")}, [2] * 300),
+        (date, {"ge": date(2020, 1, 1)}, ["2019-01-01"] * 300),
+        (list[int | bool], None, ["a"] * 300),
+        (list[int] | str, None, ["a"] * 300),
+        (dict[str, list[Twig]], None, {f'"],{n}': [{"values": 1}] for n in range(300)}),
+    ],
+    ids=["durations", "bounds", "decimals", "dates", "union", "in a union", "map"],
+)
+def test_first_of_very_many_errors_give_the_same_problems(hint, limit, value, as_model, request):
+    """When pydantic reports very many errors, it should list only the first, and find the same problems in them."""
+    if limit:
+        hint = list[Annotated[hint, pytest.importorskip("pydantic").Field(**limit)]]
+    validate = validator("pydantic", hint) if as_model else Validator([], pydantic_decoder(hint))
+    from_all = validate(holding(value))[1]
+    request.getfixturevalue("few_errors_are_listed")
+    assert validate(holding(value))[1][:100] == from_all[:100]
 
-    (first, _) = decode_errors.problems_of(ListedError(0, 1), holding([{"it": 1}, 2]).raw, decode)
-    assert first.path == ("it", 0)
-    assert not ListedError.__str__.called
+    with pytest.raises(ValueError, match="validation errors") as caught:
+        pydantic_decoder(hint)(holding(value))
+    assert len(decode_errors.pydantic_errors(caught.value)) == 200
+
+
+@pytest.mark.usefixtures("few_errors_are_listed")
+def test_very_many_unknown_fields_are_ignored():
+    """When a class forbids unknown fields and an object has very many, it should remove them all and accept the object."""
+    item = pytest.importorskip("pydantic").create_model("Item", __config__={"extra": "forbid"}, size=(int, 0))
+    assert not problems("pydantic", list[item], [{f"key{n}": 1} for n in range(300)])
+
+
+@pytest.mark.usefixtures("few_errors_are_listed")
+def test_very_many_coerced_values_are_rejected():
+    """When only strict mode rejects very many values, it should report the first of them."""
+    assert problems("pydantic", list[int], ["1"] * 300)[99].path == ("it", 99)
+
+
+def test_value_with_many_errors_is_decoded_once():
+    """When a decoder's errors are all within one branch of a union, it should decode that value only once."""
+    with spying(decode_errors.raw_json, "decode_json") as decode_json:
+        assert len(Validator([], pydantic_decoder(list[int] | str))(holding(["a"] * 200))[1]) == 101
+    assert decode_json.call_count == 1
+
+
+def test_invalid_duration_has_a_short_traceback():
+    """When a duration is invalid, it should raise one exception from one frame, because cattrs keeps each."""
+    with pytest.raises(ValueError, match="not a duration") as caught:
+        Duration.parse("a:")
+    assert (len(caught.traceback), caught.value.__context__) == (2, None)
 
 
 def test_pydantic_keeps_no_exception_for_an_invalid_duration():
@@ -403,9 +455,9 @@ def test_class_that_is_used_twice_is_not_recursive(library):
         jobs.undeclared_keys,
         jobs.objects_in_union,
         jobs.distinct_quantities,
-        jobs.invalid_durations_with_pydantic,
         jobs.missing_fields_with_pydantic,
         jobs.deep_recursive_union,
+        *(pytest.param(job, id=name) for name, job, _ in growth_decoders.jobs() if not name.endswith("_call")),
     ],
 )
 async def test_worst_objects_cost_linear_work(job):

@@ -5,7 +5,7 @@ reports errors of its own, and a validator may have moved a value. `locate` ther
 the locations together.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
@@ -16,6 +16,7 @@ from informer._models.decode_errors import pydantic_errors, pydantic_message
 from informer._models.expected import MISSING, UNSPECIFIED, LazyProblem
 from informer._models.pydantic.nodes import Node, NodeTree
 from informer._models.pydantic.types import is_from_our_parser
+from informer._models.shapes import split_array
 from informer._models.spelling import missing_field
 
 type ErrorDetails = Mapping[str, Any]
@@ -41,7 +42,7 @@ def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -
         errors = _errors_of_likeliest_branch(errors, raw)
     own_errors = [error.details for error in errors if not error.remaining]
     errors_by_step = _by_next_step(errors)
-    children = _children(raw) if errors_by_step else {}
+    children = _children(raw, errors_by_step) if errors_by_step else {}
 
     for step, below in errors_by_step.items():
         child = node.fields.get(str(step)) or node.item or Node(UNSPECIFIED)
@@ -124,12 +125,13 @@ def _by_next_step(errors: Sequence[PendingError]) -> Mapping[str | int, Sequence
     return groups
 
 
-def _children(raw: bytes) -> Mapping[Any, bytes]:
-    """Return the values in a JSON object by key, or those in an array by index."""
+def _children(raw: bytes, steps: Iterable[str | int]) -> Mapping[Any, bytes]:
+    """Return all the values in a JSON object by key, or those in an array that the steps lead to by index."""
     if raw.startswith(b"{"):
         return fields.object_members(raw)
     if raw.startswith(b"["):
-        return dict(enumerate(fields.list_elements(raw)))
+        items = split_array(raw)
+        return {n: bytes(items[n]) for n in steps if isinstance(n, int) and 0 <= n < len(items)}
     return {}
 
 

@@ -58,6 +58,7 @@ class Normalizer:
         suspects: The values found so far that pydantic might coerce, by path.
         invalid_times: The strings found so far that are not valid times.
         missed_keys: The fields found so far whose value pydantic would not read.
+        has_forbidden_keys: An undeclared key was found in a class that forbids those.
     """
 
     precheck: Precheck
@@ -66,6 +67,7 @@ class Normalizer:
     suspects: dict[Path, object] = Factory(dict)
     invalid_times: list[Problem] = Factory(list)
     missed_keys: list[MissedKey] = Factory(list)
+    has_forbidden_keys: bool = False
     _budget: WorkBudget = Factory(lambda: work.budget.get() or WorkBudget(work.MAX_STEPS))
 
     def normalize(self, node: Node, raw: Raw, path: Path, repeats: int = 1) -> Raw:
@@ -145,6 +147,7 @@ class Normalizer:
             if value_node is None or (node.has_typed_extras and key not in node.fields):
                 self._note_undeclared(node, key, found, path)
             if value_node is None:
+                self.has_forbidden_keys |= node.forbids_unknown
                 if not (node.forbids_unknown and key in self.rejected_keys):
                     kept[key] = raw
             elif raw != RAW_NULL:

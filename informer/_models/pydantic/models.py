@@ -139,9 +139,9 @@ class PydanticShape(Shape):
         normalizer = Normalizer(self._precheck, self.is_recursive)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
         if rejection is not None and normalized == raw:
-            value, errors = None, decode_errors.pydantic_errors(rejection)
+            value, errors = None, decode_errors.pydantic_errors(rejection, complete=normalizer.has_forbidden_keys)
         else:
-            value, errors = self._validate(normalized)
+            value, errors = self._validate(normalized, complete=normalizer.has_forbidden_keys)
 
         # Unknown keys are removed only once pydantic has rejected them. A validator may rename them first, and a union
         # may use them to choose its class.
@@ -194,7 +194,7 @@ class PydanticShape(Shape):
         self, errors: list[ErrorDetails], normalized: bytes, suspects: Mapping[Path, object]
     ) -> list[ErrorDetails]:
         """Add an error for each suspect that strict mode rejects. The others were converted by the class's own code."""
-        _, strict_errors = self._validate(normalized, strict=True)
+        _, strict_errors = self._validate(normalized, strict=True, complete=True)
         if strict_errors and strict_errors[0]["type"] == decode_errors.TOO_MANY_ERRORS_TYPE:
             return errors or strict_errors  # any suspect may be among them
         strict_errors = strict_errors[:MAX_SUSPECTS]
@@ -204,11 +204,13 @@ class PydanticShape(Shape):
         order = {error["loc"]: n for n, error in enumerate(strict_errors)}
         return sorted([*errors, *added], key=lambda error: order.get(error["loc"], len(order)))
 
-    def _validate(self, raw: bytes, *, strict: bool | None = None) -> tuple[Any, list[ErrorDetails]]:
+    def _validate(
+        self, raw: bytes, *, strict: bool | None = None, complete: bool = False
+    ) -> tuple[Any, list[ErrorDetails]]:
         try:
             return self._validate_json(raw, strict=strict), []
-        except ValueError as error:
-            return None, decode_errors.pydantic_errors(error)  # pydantic wraps each ValueError in its own
+        except ValueError as error:  # pydantic wraps each ValueError in its own
+            return None, decode_errors.pydantic_errors(error, complete=complete)
 
 
 def _find(field: PydanticField, found: Mapping[str, Raw]) -> bytes | None:
