@@ -4,10 +4,10 @@
 2. Otherwise one `Search` locates the invalid values of all checks. It always runs for a check that cannot be projected.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
-from informer._codec.field_search import Query, Search
+from informer._codec.field_search import Found, Query, Search
 from informer._codec.fields import Projection, ValueValidator
 from informer._core.objects import KubeObject
 from informer._core.problems import MAX_PROBLEMS, Problem
@@ -35,12 +35,16 @@ class FieldCheckGroup:
             results = self._search.first(MAX_PROBLEMS + 1, obj.raw, positions)
         except ValueError:  # The object is not valid JSON, which each check reports.
             return {position: self._checks[position](obj) for position in positions}
-        problems = {}
-        for position, found in results.items():
-            check = self._checks[position]
-            has_raised = any(one.reason is _RAISED for one in found)
-            problems[position] = check(obj) if has_raised else check._problems(found)
-        return problems
+        return {position: _problems(self._checks[position], found, obj) for position, found in results.items()}
+
+
+def _problems(check: FieldCheck, results: Sequence[Found], obj: KubeObject) -> Iterator[Problem]:
+    """Yield the problems for the results of a check, or raise what its rule has raised during the search."""
+    if raised := next((found for found in results if found.reason is _RAISED), None):
+        parsed(check).judge(raised.raw)  # This raises it again, without another walk over the object.
+        yield from check(obj)  # The exception did not depend on the value.
+    else:
+        yield from check._problems(results)
 
 
 def _query(check: FieldCheck) -> Query:
@@ -51,7 +55,7 @@ def _without_raising(judge: ValueValidator, raw: bytes) -> str | None:
     """Keep the exception of one rule from ending the search for the other checks."""
     try:
         return judge(raw)
-    except Exception:  # noqa: BLE001 - the check runs again by itself, and raises it then
+    except Exception:  # noqa: BLE001 - `_problems` raises it again
         return _RAISED
 
 

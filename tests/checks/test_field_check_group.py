@@ -1,5 +1,6 @@
 """How an informer runs many field checks together. The tests count work, and never time."""
 
+from itertools import chain, repeat
 from random import Random
 from unittest import mock
 
@@ -63,6 +64,22 @@ def test_rule_that_raises_does_not_end_the_others() -> None:
     problems = Validator([raising, checks.duration("spec[*].b")], None)(with_spec([{"a": 0}, {"b": 0}]))[1]
     assert problems[0].reason.startswith("the check of spec[*].a raised ZeroDivisionError")
     assert [problem.path_text for problem in problems[1:]] == ["spec[1].b"]
+
+
+def test_rules_that_raise_share_the_walk_over_a_list() -> None:
+    """When 36 rules raise for the last item of a long list, it should not walk the list again for each of them."""
+    some = [FieldCheck(f"spec[*].{name}", lambda raw: None if 1 / int(raw) else "", "a number") for name in EACH_FIELD]
+    with mock.patch.object(fields, "_members", wraps=fields._members) as split:
+        problems = Validator(some, None)(with_spec([*ITEMS, EACH_FIELD]))[1]
+    assert ["raised ZeroDivisionError" in problem.reason for problem in problems] == [True] * 36
+    assert split.call_count < 2 * len(ITEMS)
+
+
+def test_rule_that_raises_only_once_is_applied_again() -> None:
+    """When a rule does not raise a second time, it should report the rule's verdict."""
+    rule = mock.Mock(side_effect=chain([OSError], repeat("too small")))
+    problems = Validator([FieldCheck("spec.a", rule, "a number", required=True)], None)(with_spec({"a": 0}))[1]
+    assert [problem.reason for problem in problems] == ["too small"]
 
 
 def test_valid_object_of_many_tiny_items_is_accepted_without_a_projection() -> None:
