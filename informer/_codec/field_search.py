@@ -76,7 +76,7 @@ class Search[K]:
         Raises:
             ValueError: The input is not valid JSON.
         """
-        return self._visit((), raw, keys)
+        return self._visit((), raw.lstrip(), keys)
 
     def first(self, limit: int, raw: bytes, keys: Iterable[K]) -> dict[K, list[Found]]:
         """Return the first results of each of these queries that has any.
@@ -86,7 +86,7 @@ class Search[K]:
         """
         results: dict[K, list[Found]] = {}
         unfinished = set(keys)
-        for key, found in self._visit((), raw, unfinished):
+        for key, found in self.run(raw, unfinished):
             results.setdefault(key, []).append(found)
             if len(results[key]) == limit:
                 unfinished.remove(key)

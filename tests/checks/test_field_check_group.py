@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from informer import FieldCheck, checks
+from informer import FieldCheck, KubeObject, checks
 from informer._codec import field_search, fields
 from informer._degraded.validator import Validator
 from informer.checks._by_name import KINDS
@@ -89,6 +89,15 @@ def test_valid_object_of_many_tiny_items_is_accepted_without_a_projection() -> N
         assert not validate(with_spec([*[{}] * 60_000, {"timeout": "1s"}]))[1]
         assert validate(with_spec([*[{}] * 60_000, {"timeout": "1"}]))[1]
     assert not passes.called
+
+
+@pytest.mark.parametrize("count", [1, 60_000])
+def test_whitespace_before_an_object_is_ignored(count: int) -> None:
+    """When the JSON of a valid object starts with a line break, it should be accepted whatever its size."""
+    check = checks.duration("spec[*].timeout")
+    obj = KubeObject.parse(b"\n " + with_spec([{}] * count).raw)
+    assert not Validator([check], None)(obj)[1]
+    assert not [*check(obj)]
 
 
 def test_small_valid_object_is_not_searched() -> None:
