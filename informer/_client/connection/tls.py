@@ -2,6 +2,7 @@
 
 import base64
 import os
+import re
 import ssl
 import sys
 import tempfile
@@ -16,6 +17,8 @@ from attrs import field, frozen
 from informer._client.connection.errors import ConfigError
 from informer._client.connection.kubeconfig import Cluster, Entry
 from informer._client.connection.route import find_server
+
+_PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?(?:-----END [A-Z0-9 ]*-----|\z)", re.DOTALL)
 
 
 @frozen
@@ -89,7 +92,7 @@ class Tls:
         self.paths: list[str | None] = [None, None, None]
         try:
             if not self._in_memory:
-                self._write_files(has_certificate=certificate is not None)
+                self._write_files(authority, certificate, key)
             self._verify_server(cluster, authority)
             if certificate:
                 self._identify_client(certificate, key)
@@ -139,19 +142,26 @@ class Tls:
                 )
             raise certificate.entry.error(problem) from None
 
-    def _write_files(self, *, has_certificate: bool) -> None:
+    def _write_files(self, authority: Pem | None, certificate: Pem | None, key: Pem | None) -> None:
         """Give each PEM a path, or else switch to loading them from memory, as under `readOnlyRootFilesystem`."""
+        if certificate and not key and _PRIVATE_KEY.search(certificate.content):
+            key = certificate  # One PEM may contain both.
         try:
-            self.paths = [pem.path or self._write(pem) if pem else None for pem in self.pems]
+            self.paths = [self._path_for(authority), self._path_for(certificate), self._path_for(key, secret=True)]
         except ConfigError:
-            if has_certificate and not _pipes_have_paths():
+            if certificate and not _pipes_have_paths():
                 raise
             self._in_memory = True
 
-    def _write(self, pem: Pem) -> str:
+    def _path_for(self, pem: Pem | None, *, secret: bool = False) -> str | None:
+        """Return the path of a PEM's own file, or else of a temporary copy. Only a `secret` copy keeps private keys."""
+        if pem is None:
+            return None
+        if pem.path:
+            return pem.path
         try:
-            descriptor, path = self._new_file(secret=b"PRIVATE KEY" in pem.content)
-            os.write(descriptor, pem.content)
+            descriptor, path = self._new_file(secret=secret)
+            os.write(descriptor, pem.content if secret else _PRIVATE_KEY.sub(b"", pem.content))
         except OSError as error:
             problem = f"{pem.name} needs a temporary file: {error.strerror}; set TMPDIR to a writable folder"
             raise pem.entry.error(problem) from None
