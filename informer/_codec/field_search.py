@@ -4,16 +4,21 @@ The paths form a tree, and the walk follows only the fields that are both in the
 therefore costs the same whether one path leads through it or three dozen.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Set
 from functools import lru_cache
 from typing import NamedTuple
 
-from attrs import frozen
-from msgspec import Raw
+from msgspec import Raw, Struct
 
 from informer._codec.fields import Steps, ValueValidator, raw_elements, raw_members
 
 type _Path = tuple[str | int, ...]
+# A path as the pair of its parent and its last step. This is cheaper to extend, and few values become results.
+type _LinkedPath = tuple[_LinkedPath, str | int] | None
+type _Batches[K] = list[Iterable[tuple[K, Found]]]
+
+# A judge returns this reason if it has failed. `Search.first` then ends its query.
+NO_VERDICT = "the rule has raised an exception"
 
 
 class Query(NamedTuple):
@@ -30,8 +35,7 @@ class Query(NamedTuple):
     judge: ValueValidator | None = None
 
 
-@frozen
-class Found:
+class Found(Struct, frozen=True):
     """A result of a query.
 
     Attributes:
@@ -49,95 +53,116 @@ class Found:
 
 
 class Search[K]:
-    """A tree of queries, each of which has a key. A subtree is a search for the rest of the paths that lead through it."""
+    """A tree of queries. A subtree is a search for the rest of the paths that lead through it.
+
+    Attributes:
+        keys: The keys of the queries.
+    """
 
     def __init__(self, queries: Mapping[K, Query]) -> None:
-        self._keys = frozenset(queries)
-        self._judges: dict[K, ValueValidator | None] = {}  # of the paths that end here
-        self._required: dict[K, str] = {}
+        self.keys = frozenset(queries)
+        self._judges: list[tuple[K, ValueValidator | None]] = []  # of the paths that end here
+        self._required: list[tuple[K, str]] = []
         by_step: dict[str | None, dict[K, Query]] = {}
         for key, query in queries.items():
             if not query.steps:
-                self._judges[key] = query.judge
+                self._judges.append((key, query.judge))
                 continue
             step, rest = query.steps[0], query.steps[1:]
             by_step.setdefault(step, {})[key] = query._replace(steps=rest)
             if query.absent and step is not None and not rest:
-                self._required[key] = step
+                self._required.append((key, step))
+        self._is_leaf = not by_step
         self._each = Search(by_step[None]) if None in by_step else None
         self._named = {name: Search(below) for name, below in by_step.items() if name is not None}
-        self._keys_of_named = frozenset(key for below in self._named.values() for key in below._keys)
+        self._keys_of_named = frozenset(key for below in self._named.values() for key in below.keys)
 
-    def run(self, raw: bytes, keys: set[K]) -> Iterator[tuple[K, Found]]:
-        """Yield the results of the queries with these keys, those of each query in the order of the JSON.
-
-        To end a query early, the caller removes its key from the set after one of its results.
+    def run(self, raw: bytes) -> Iterator[tuple[K, Found]]:
+        """Yield the results with their keys, those of each query in the order of the JSON.
 
         Raises:
             ValueError: The input is not valid JSON.
         """
-        return self._visit((), raw.lstrip(), keys)
+        return self._walk(raw, self.keys)
 
-    def first(self, limit: int, raw: bytes, keys: Iterable[K]) -> dict[K, list[Found]]:
-        """Return the first results of each of these queries that has any.
+    def first(self, limit: int, raw: bytes) -> dict[K, list[Found]]:
+        """Return the first results of each query that has any.
 
         Raises:
             ValueError: The input is not valid JSON.
         """
         results: dict[K, list[Found]] = {}
-        unfinished = set(keys)
-        for key, found in self.run(raw, unfinished):
+        unfinished = set(self.keys)
+        for key, found in self._walk(raw, unfinished):
             results.setdefault(key, []).append(found)
-            if len(results[key]) == limit:
+            if len(results[key]) == limit or found.reason is NO_VERDICT:
                 unfinished.remove(key)
         return results
 
-    def _visit(self, path: _Path, raw: bytes, keys: set[K]) -> Iterator[tuple[K, Found]]:
-        for key, judge in self._judges.items():
-            if key not in keys:
-                continue
-            if judge is None:
-                yield key, Found(path, raw)
-            elif reason := judge(raw):
-                yield key, Found(path, raw, reason=reason)
-        if not (self._named or self._each) or (path and raw == b"null"):
+    def _walk(self, raw: bytes, keys: Set[K]) -> Iterator[tuple[K, Found]]:
+        """Yield the results of the queries with these keys. The caller may remove a key after one of its results."""
+        batches: _Batches[K] = []
+        self._visit(None, raw.lstrip(), keys, batches)
+        for batch in batches:
+            yield from batch
+
+    def _visit(self, path: _LinkedPath, raw: bytes, keys: Set[K], batches: _Batches[K]) -> None:
+        """Append the results in one value to `batches`. Those below a `[*]` are only searched for when they are read.
+
+        This is not a generator, because creating one for each step of each item would cost more than the search.
+        """
+        for key, judge in self._judges:
+            if key in keys:
+                reason = judge(raw) if judge else ""
+                if reason or not judge:
+                    batches.append([(key, Found(_flat(path), raw, reason=reason))])
+        if self._is_leaf:
             return
         opening = raw[:1]
         if opening == b"{":
             members = raw_members(raw)
-            for name in self._named.keys() & members.keys():
-                below = self._named[name]
-                if not below._keys.isdisjoint(keys):
-                    yield from below._visit((*path, name), bytes(members[name]), keys)
-            for key, name in self._required.items():
-                if key in keys and name not in members:
-                    yield key, Found((*path, name), b"")
+            named = self._named
+            for name in members if len(members) < len(named) else named:  # either can be long
+                if name in members and name in named:
+                    named[name]._visit((path, name), b"" + members[name], keys, batches)
+            for key, name in self._required:
+                if name not in members and key in keys:
+                    batches.append([(key, Found(_flat((path, name)), b""))])
             if self._each:
-                yield from self._each._visit_all(path, members.items(), keys)
-            return
-        for key in self._keys_of_named & keys:
-            yield key, Found(path, raw, "an object")
-        if self._each and opening == b"[":
-            yield from self._each._visit_all(path, enumerate(raw_elements(raw)), keys)
-        elif self._each:
-            for key in self._each._keys & keys:
-                yield key, Found(path, raw, "a list or an object")
+                batches.append(self._each._visit_all(path, members.items(), keys))
+        elif raw != b"null" or not path:
+            for key in self._keys_of_named & keys:
+                batches.append([(key, Found(_flat(path), raw, "an object"))])
+            if self._each and opening == b"[":
+                batches.append(self._each._visit_all(path, enumerate(raw_elements(raw)), keys))
+            elif self._each:
+                for key in self._each.keys & keys:
+                    batches.append([(key, Found(_flat(path), raw, "a list or an object"))])
 
     def _visit_all(
-        self, path: _Path, parts: Iterable[tuple[str | int, Raw]], keys: set[K]
+        self, path: _LinkedPath, parts: Iterable[tuple[str | int, Raw]], keys: Set[K]
     ) -> Iterator[tuple[K, Found]]:
+        if self.keys.isdisjoint(keys):
+            return
         # A list can only have 500,000 items if they are so short that they repeat, so each is searched only once.
         without_results: set[bytes] = set()
+        batches: _Batches[K] = []
         for step, view in parts:
-            part = bytes(view)
+            part = b"" + view  # twice as fast as `bytes(view)`
             if part in without_results:
                 continue
-            if self._keys.isdisjoint(keys):
-                return
             without_results.add(part)
-            for result in self._visit((*path, step), part, keys):
-                without_results.discard(part)
-                yield result
+            self._visit((path, step), part, keys, batches)
+            while batches:
+                for result in batches.pop():
+                    without_results.discard(part)
+                    yield result
+                    if self.keys.isdisjoint(keys):
+                        return
+
+
+def _flat(path: _LinkedPath) -> _Path:
+    return (*_flat(path[0]), path[1]) if path else ()
 
 
 def find(raw: bytes, steps: Steps, *, absent: bool = False) -> Iterator[Found]:
@@ -146,7 +171,7 @@ def find(raw: bytes, steps: Steps, *, absent: bool = False) -> Iterator[Found]:
     Raises:
         ValueError: The input is not valid JSON.
     """
-    for _, found in _search_for(steps, absent).run(raw, {0}):
+    for _, found in _search_for(steps, absent).run(raw):
         yield found
 
 

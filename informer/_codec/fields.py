@@ -24,7 +24,7 @@ type ValueValidator = Callable[[bytes], str | None]
 _REMEMBERED = 256
 _SHORT = 64
 # A `Projection` needs a slot for each field in each object of a list, even if the object is empty.
-_MOST_OBJECTS = 50_000
+_MOST_SLOTS = 1_800_000
 _ABSENT = Raw(b"")
 
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
@@ -178,7 +178,9 @@ class Projection:
 
     def __init__(self, fields: Iterable[tuple[Steps, ValueValidator]]) -> None:
         self._trees: list[_Tree] = []
+        self._slots_per_item = 0
         for steps, rule in fields:
+            self._slots_per_item += None in steps
             # One tree usually suffices. Conflicting paths, such as `limits.cpu` and `limits[*]`, need another.
             if not any(tree.root.add(steps, rule) for tree in self._trees):
                 self._trees.append(_Tree())
@@ -188,7 +190,9 @@ class Projection:
 
     def passes(self, raw: bytes) -> bool:
         """Return True if every field is certainly valid, and False if the object needs the full checks."""
-        if len(raw) > _MOST_OBJECTS and raw.count(b"{") > _MOST_OBJECTS:
+        # Counting costs as much as decoding, so it is skipped if the length rules out too many objects.
+        slots = self._slots_per_item
+        if slots * len(raw) > _MOST_SLOTS and slots * raw.count(b"{") > _MOST_SLOTS:
             return False
         for tree in self._trees:  # noqa: SIM110
             if not tree.passes(raw):

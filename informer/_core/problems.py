@@ -82,7 +82,7 @@ def _path(parts: Iterable[str | int]) -> Path:
     """
     require_iterable("path", parts)
     path = tuple(parts)
-    if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
+    if isinstance(parts, str) or not all(isinstance(part, (str, int)) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
     return tuple(map(masked_step, path))
 

@@ -5,15 +5,12 @@
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import partial
 
-from informer._codec.field_search import Found, Query, Search
-from informer._codec.fields import Projection, ValueValidator
+from informer._codec.field_search import NO_VERDICT, Found, Query, Search
+from informer._codec.fields import Projection
 from informer._core.objects import KubeObject
 from informer._core.problems import MAX_PROBLEMS, Problem
 from informer.checks._field_checks import FieldCheck, parsed
-
-_RAISED = "the rule has raised an exception"
 
 
 class FieldCheckGroup:
@@ -23,40 +20,43 @@ class FieldCheckGroup:
         self._checks = checks
         projected = {position: parsed(check) for position, check in checks.items() if _can_be_projected(check)}
         self._projection = Projection((check.steps, check.judge) for check in projected.values())
-        self._not_projected = checks.keys() - projected.keys()
-        self._search = Search({position: _query(check) for position, check in checks.items()})
+        queries = {position: _query(check) for position, check in checks.items()}
+        self._search = Search(queries)
+        not_projected = {position: query for position, query in queries.items() if position not in projected}
+        self._search_of_not_projected = Search(not_projected) if not_projected else None
 
     def problems(self, obj: KubeObject) -> Mapping[int, Iterable[Problem]]:
         """Return the first problems of each check that rejects an object. Reading them raises what the check would."""
-        positions = self._not_projected if self._projection.passes(obj.raw) else self._checks.keys()
-        if not positions:
+        search = self._search_of_not_projected if self._projection.passes(obj.raw) else self._search
+        if search is None:
             return {}
         try:
-            results = self._search.first(MAX_PROBLEMS + 1, obj.raw, positions)
+            results = search.first(MAX_PROBLEMS + 1, obj.raw)
         except ValueError:  # The object is not valid JSON, which each check reports.
-            return {position: self._checks[position](obj) for position in positions}
+            return {position: self._checks[position](obj) for position in search.keys}
         return {position: _problems(self._checks[position], found, obj) for position, found in results.items()}
 
 
 def _problems(check: FieldCheck, results: Sequence[Found], obj: KubeObject) -> Iterator[Problem]:
     """Yield the problems for the results of a check, or raise what its rule has raised during the search."""
-    if raised := next((found for found in results if found.reason is _RAISED), None):
-        parsed(check).judge(raised.raw)  # This raises it again, without another walk over the object.
+    if results[-1].reason is NO_VERDICT:
+        parsed(check).judge(results[-1].raw)  # This raises it again, without another walk over the object.
         yield from check(obj)  # The exception did not depend on the value.
     else:
         yield from check._problems(results)
 
 
 def _query(check: FieldCheck) -> Query:
-    return Query(parsed(check).steps, check.required, partial(_without_raising, parsed(check).judge))
+    judge = parsed(check).judge
 
+    def without_raising(raw: bytes) -> str | None:
+        """Keep the exception of one rule from ending the search for the other checks."""
+        try:
+            return judge(raw)
+        except Exception:  # noqa: BLE001 - `_problems` raises it again
+            return NO_VERDICT
 
-def _without_raising(judge: ValueValidator, raw: bytes) -> str | None:
-    """Keep the exception of one rule from ending the search for the other checks."""
-    try:
-        return judge(raw)
-    except Exception:  # noqa: BLE001 - `_problems` raises it again
-        return _RAISED
+    return Query(parsed(check).steps, check.required, without_raising)
 
 
 def _can_be_projected(check: FieldCheck) -> bool:

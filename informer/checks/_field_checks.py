@@ -158,7 +158,7 @@ class FieldCheck:
         Raises:
             ValueError: The object is not valid JSON.
         """
-        return self._problems(found for _, found in self._search.run(obj.raw, {0}))
+        return self._problems(found for _, found in self._search.run(obj.raw))
 
     def _problems(self, results: Iterable[Found]) -> Iterator[Problem]:
         """Yield a problem for each result of the search for invalid values."""
@@ -226,14 +226,18 @@ class UnseenPaths:
     """Tracks the paths of checks that no object has had so far. A misspelled path would silently pass every object."""
 
     def __init__(self, checks: Iterable[FieldCheck]) -> None:
-        self._left = {check.path: parsed(check).steps for check in checks}
-        self._search = Search({path: Query(steps) for path, steps in self._left.items()})
+        self._track({check.path: parsed(check).steps for check in checks})
+
+    def _track(self, paths: Mapping[str, Steps]) -> None:
+        self._left = paths
+        self._search = Search({path: Query(steps) for path, steps in paths.items()})
 
     def look_into(self, raw: bytes) -> None:
         """Mark the paths that exist in this object as seen."""
-        if self._left:
-            for path in _first(1, self._search, raw, self._left):
-                del self._left[path]
+        if not self._left:
+            return
+        if seen := _first(1, self._search, raw):
+            self._track({path: steps for path, steps in self._left.items() if path not in seen})
 
     def paths(self) -> Sequence[str]:
         """Return the paths that have not been seen."""
@@ -265,7 +269,7 @@ class MisspeltPaths(UnseenPaths):
             self._examples -= 1
             self._similar |= _similar_names(raw, self._left)
             if not self._examples:
-                self._left = {path: steps for path, steps in self._left.items() if path in self._similar}
+                self._track({path: steps for path, steps in self._left.items() if path in self._similar})
 
     def names(self) -> Mapping[str, str]:
         """Return the similar field name, or the prefixed path, for each path that looks misspelled."""
@@ -308,7 +312,7 @@ def _similar_names(raw: bytes, paths: Mapping[str, Steps]) -> dict[str, str]:
         by_parent.setdefault(steps[:last], {})[path] = name
     search = Search({steps: Query(steps) for steps in by_parent})
     similar = {}
-    for steps, results in _first(_SAMPLE_SIZE, search, raw, by_parent).items():
+    for steps, results in _first(_SAMPLE_SIZE, search, raw).items():
         parents = [found.raw for found in results if found.raw.startswith(b"{")]
         names = dict.fromkeys(name for parent in parents for name in fields.raw_members(parent))
         for path, name in by_parent[steps].items():
@@ -317,10 +321,10 @@ def _similar_names(raw: bytes, paths: Mapping[str, Steps]) -> dict[str, str]:
     return similar
 
 
-def _first[K](limit: int, search: Search[K], raw: bytes, keys: Iterable[K]) -> dict[K, list[Found]]:
+def _first[K](limit: int, search: Search[K], raw: bytes) -> dict[K, list[Found]]:
     """Return the results of `Search.first`, or none if the input is not valid JSON."""
     with suppress(ValueError):
-        return search.first(limit, raw, keys)
+        return search.first(limit, raw)
     return {}
 
 

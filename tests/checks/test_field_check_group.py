@@ -75,6 +75,13 @@ def test_rules_that_raise_share_the_walk_over_a_list() -> None:
     assert split.call_count < 2 * len(ITEMS)
 
 
+def test_rule_that_raises_is_not_applied_to_later_items() -> None:
+    """When a rule raises for the first of many items, it should not be applied to the others."""
+    rule = mock.Mock(side_effect=OSError)
+    assert Validator([FieldCheck("spec[*].name", rule, "a number")], None)(with_spec(ITEMS))[1]
+    assert {call.args for call in rule.call_args_list} == {(b"0",)}
+
+
 def test_rule_that_raises_only_once_is_applied_again() -> None:
     """When a rule does not raise a second time, it should report the rule's verdict."""
     rule = mock.Mock(side_effect=chain([OSError], repeat("too small")))
@@ -83,29 +90,48 @@ def test_rule_that_raises_only_once_is_applied_again() -> None:
 
 
 def test_valid_object_of_many_tiny_items_is_accepted_without_a_projection() -> None:
-    """When a valid list has 60,000 empty items, it should be accepted without a struct for each of them."""
-    validate = Validator([checks.duration("spec[*].timeout")], None)
+    """When 36 checks lead through 60,000 empty items, it should accept them without a wide struct for each."""
+    validate = Validator([checks.duration(f"spec[*].{name}") for name in EACH_FIELD], None)
     with mock.patch.object(fields._Tree, "passes") as passes:
-        assert not validate(with_spec([*[{}] * 60_000, {"timeout": "1s"}]))[1]
-        assert validate(with_spec([*[{}] * 60_000, {"timeout": "1"}]))[1]
+        assert not validate(with_spec([*[{}] * 60_000, {"field0": "1s"}]))[1]
+        assert validate(with_spec([*[{}] * 60_000, {"field0": "1"}]))[1]
     assert not passes.called
 
 
 @pytest.mark.parametrize("count", [1, 60_000])
 def test_whitespace_before_an_object_is_ignored(count: int) -> None:
     """When the JSON of a valid object starts with a line break, it should be accepted whatever its size."""
-    check = checks.duration("spec[*].timeout")
+    some = [checks.duration(f"spec[*].{name}") for name in EACH_FIELD]
     obj = KubeObject.parse(b"\n " + with_spec([{}] * count).raw)
-    assert not Validator([check], None)(obj)[1]
-    assert not [*check(obj)]
+    assert not Validator(some, None)(obj)[1]
+    assert not [*some[0](obj)]
 
 
-def test_small_valid_object_is_not_searched() -> None:
-    """When the projection accepts an object, it should not start a search."""
-    validate = Validator([checks.duration("spec[*].timeout")], None)
+@pytest.mark.parametrize("count", [1, 60_000])
+def test_valid_object_is_not_searched_for_a_few_checks(count: int) -> None:
+    """When two checks accept an object, it should not start a search, even for a long list."""
+    validate = Validator([checks.duration("spec[*].timeout"), checks.duration("spec[*].interval")], None)
     with mock.patch.object(field_search.Search, "first") as first:
-        assert not validate(with_spec([{"timeout": "1s"}]))[1]
+        assert not validate(with_spec([{"timeout": "1s"}] * count))[1]
     assert not first.called
+
+
+def test_required_check_does_not_search_the_projected_fields() -> None:
+    """When the projection accepts its fields, it should not split them again beside a required field."""
+    validate = Validator([KINDS["required"]("spec[*].name"), checks.duration("spec[*].probe.timeout")], None)
+    obj = with_spec([{**item, "probe": {"timeout": "1s"}} for item in ITEMS])
+    with mock.patch.object(fields, "_members", wraps=fields._members) as split:
+        assert not validate(obj)[1]
+    assert split.call_count == 1 + len(ITEMS)
+
+
+def test_direct_call_judges_only_up_to_the_problem_that_is_read() -> None:
+    """When a caller reads only the first problem in nested lists, it should apply the rule only once."""
+    rule = mock.Mock(return_value="too small")
+    problems = FieldCheck("spec[*][*].name", rule, "a number")(with_spec([ITEMS, ITEMS]))
+    assert not rule.called
+    assert next(iter(problems)).path_text == "spec[0][0].name"
+    assert rule.call_count == 1
 
 
 def test_long_list_in_place_of_an_object_keeps_its_hint() -> None:

@@ -331,7 +331,7 @@ def test_search_for_a_misspelled_field_stops_after_a_few_objects(monkeypatch: py
     """
     searched: set[bytes] = set()
 
-    def first(_search: object, _limit: int, raw: bytes, _keys: object) -> dict:
+    def first(_search: object, _limit: int, raw: bytes) -> dict:
         searched.add(raw)
         return {}
 
