@@ -236,8 +236,9 @@ class UnseenPaths:
         """Mark the paths that exist in this object as seen."""
         if not self._left:
             return
-        if seen := _first(1, self._search, raw):
-            self._track({path: steps for path, steps in self._left.items() if path not in seen})
+        with suppress(ValueError):  # The checks report JSON that cannot be read.
+            if seen := self._search.first(1, raw):
+                self._track({path: steps for path, steps in self._left.items() if path not in seen})
 
     def paths(self) -> Sequence[str]:
         """Return the paths that have not been seen."""
@@ -267,7 +268,8 @@ class MisspeltPaths(UnseenPaths):
         super().look_into(raw)
         if self._examples:
             self._examples -= 1
-            self._similar |= _similar_names(raw, self._left)
+            with suppress(ValueError):
+                self._similar |= _similar_names(raw, self._left)
             if not self._examples:
                 self._track({path: steps for path, steps in self._left.items() if path in self._similar})
 
@@ -305,27 +307,24 @@ class _UnprefixedPaths:
 
 
 def _similar_names(raw: bytes, paths: Mapping[str, Steps]) -> dict[str, str]:
-    """Return for each path the sibling field whose name is closest to its last name, if one is close."""
+    """Return for each path the sibling field whose name is closest to its last name, if one is close.
+
+    Raises:
+        ValueError: The input is not valid JSON.
+    """
     by_parent: dict[Steps, dict[str, str]] = {}
     for path, steps in paths.items():
         last, name = [(i, step) for i, step in enumerate(steps) if step is not None][-1]
         by_parent.setdefault(steps[:last], {})[path] = name
     search = Search({steps: Query(steps) for steps in by_parent})
     similar = {}
-    for steps, results in _first(_SAMPLE_SIZE, search, raw).items():
+    for steps, results in search.first(_SAMPLE_SIZE, raw).items():
         parents = [found.raw for found in results if found.raw.startswith(b"{")]
         names = dict.fromkeys(name for parent in parents for name in fields.raw_members(parent))
         for path, name in by_parent[steps].items():
             if close := get_close_matches(name, islice(names, _SAMPLE_SIZE), 1, 0.75):
                 similar[path] = close[0]
     return similar
-
-
-def _first[K](limit: int, search: Search[K], raw: bytes) -> dict[K, list[Found]]:
-    """Return the results of `Search.first`, or none if the input is not valid JSON."""
-    with suppress(ValueError):
-        return search.first(limit, raw)
-    return {}
 
 
 def _find(raw: bytes, steps: Steps) -> Iterator[Found]:

@@ -140,6 +140,16 @@ def test_long_list_in_place_of_an_object_keeps_its_hint() -> None:
     assert problem.no_command.endswith("write its path as spec.items[*].timeout")
 
 
+def test_unreadable_field_name_does_not_break_the_search_for_misspelled_paths() -> None:
+    """When a name beside a checked field is not UTF-8, it should report the object and go on looking for typos."""
+    validate = Validator([checks.duration("spec.timeout"), KINDS["required"]("spec.name")], None)
+    obj = KubeObject.parse(with_spec({"?": 1}).raw.replace(b"?", b"\xff"))
+    assert "not readable as JSON" in validate(obj)[1][0].reason
+    validate.misspelt.look_into(obj.raw)
+    validate.misspelt.look_into(with_spec({"timeuot": "1s"}).raw)
+    assert validate.misspelt.names() == {"spec.timeout": "timeuot"}
+
+
 def random_value(rng: Random, depth: int) -> object:
     match rng.randrange(5) if depth else 0:
         case 0:
