@@ -112,10 +112,12 @@ class Search[K]:
         This is not a generator, because creating one for each step of each item would cost more than the search.
         """
         for key, judge in self._judges:
-            if key in keys:
-                reason = judge(raw) if judge else ""
-                if reason or not judge:
-                    batches.append([(key, Found(_flat(path), raw, reason=reason))])
+            if key not in keys:
+                continue
+            if judge is None:
+                batches.append([(key, Found(_flat(path), raw))])
+            elif reason := judge(raw):
+                batches.append([(key, Found(_flat(path), raw, reason=reason))])
         if self._is_leaf:
             return
         opening = raw[:1]
