@@ -58,7 +58,7 @@ class Normalizer:
         suspects: The values found so far that pydantic might coerce, by path.
         invalid_times: The strings found so far that are not valid times.
         missed_keys: The fields found so far whose value pydantic would not read.
-        has_forbidden_keys: An undeclared key was found in a class that forbids those.
+        has_forbidden_keys: An undeclared key was left in a class that forbids those.
     """
 
     precheck: Precheck
@@ -147,6 +147,8 @@ class Normalizer:
             if value_node is None or (node.has_typed_extras and key not in node.fields):
                 self._note_undeclared(node, key, found, path)
             if value_node is None:
+                if node.drops_unknown:
+                    continue
                 self.has_forbidden_keys |= node.forbids_unknown
                 if not (node.forbids_unknown and key in self.rejected_keys):
                     kept[key] = raw

@@ -3,8 +3,8 @@
 `PydanticShape.read` does this:
 
 1. If the `Precheck` passes, give pydantic the JSON unchanged. For most objects that is all.
-2. Otherwise normalize the nulls (`Normalizer`) and let pydantic validate the result (`_read_slowly`).
-3. If the class rejects unknown fields, remove those and validate again.
+2. Otherwise normalize nulls and unknown fields (`Normalizer`), and let pydantic validate the result (`_read_slowly`).
+3. If it rejects unknown fields that were left for a validator or a union, remove those and validate again.
 4. If a value may have been coerced, such as "5" to an int, ask strict mode about it (`_with_coercion_errors`).
 5. Convert pydantic's errors into problems (`locate`).
 6. Add the invalid times, and the fields that pydantic has missed because of the style of their key (`_is_read`).
@@ -143,8 +143,8 @@ class PydanticShape(Shape):
         else:
             value, errors = self._validate(normalized, complete=normalizer.has_forbidden_keys)
 
-        # Unknown keys are removed only once pydantic has rejected them. A validator may rename them first, and a union
-        # may use them to choose its class.
+        # The remaining unknown keys are removed only once pydantic has rejected them. A validator may rename them first,
+        # and a union may use them to choose its class.
         rejected_keys = {error["loc"][-1] for error in errors if error["type"] in _UNKNOWN_FIELD_ERRORS}
         if rejected_keys:
             remover = Normalizer(self._precheck, self.is_recursive, rejected_keys)

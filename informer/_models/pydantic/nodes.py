@@ -75,6 +75,7 @@ class Node:
         has_validator: A validator of the user's gets the value.
         is_timedelta: pydantic parses the value as an ISO 8601 duration.
         forbids_unknown: The class has `extra="forbid"`.
+        may_use_unknown: A union or the user's code, here or at an enclosing position, gets the undeclared keys.
         uncoerced_types: The JSON types that pydantic accepts without coercion. Empty if no value needs to be checked.
         time_rule: Which strings are valid times, if the value is a `date` or a `datetime`.
         key_time_rule: The same for the keys of a map.
@@ -102,6 +103,7 @@ class Node:
     has_validator: bool = False
     is_timedelta: bool = False
     forbids_unknown: bool = False
+    may_use_unknown: bool = False
     uncoerced_types: tuple[type, ...] = ()
     time_rule: times.TimeRule | None = None
     key_time_rule: times.TimeRule | None = None
@@ -120,6 +122,19 @@ class Node:
     set_item_readers: list[Callable[[bytes], object]] = Factory(list)
     map_key_readers: list[Callable[[bytes], object]] = Factory(list)
     attempts: Attempts = Factory(Attempts)
+
+    @property
+    def drops_unknown(self) -> bool:
+        """Whether undeclared keys are removed before pydantic sees them, because it could only reject them."""
+        return self.forbids_unknown and not self.may_use_unknown
+
+    def keep_unknown(self) -> None:
+        """Set `may_use_unknown` on this node and on all those below it."""
+        pending = [self]
+        for node in pending:
+            if not node.may_use_unknown:
+                node.may_use_unknown = True
+                pending += [*node.fields.values(), *node.with_item()]
 
     def with_item(self) -> list[Node]:
         """Return this node, followed by the node of its items if it is a collection."""
@@ -140,6 +155,7 @@ class NodeTree:
         self._nodes: dict[object, Node] = {}
         self._unions: list[tuple[Node, Sequence[_Branch]]] = []
         self._untagged: list[tuple[Node, Sequence[_Branch]]] = []
+        self._readers_of_input: list[Node] = []
         self._incomplete: set[Node] = set()
         self.is_recursive = False
         self.root = self._node([_Branch(self._schema, {})])
@@ -151,6 +167,9 @@ class NodeTree:
             variants = [self._node([branch]) for branch in classes]
             if any(_has_stricter_time(variant, union, set()) for variant in variants):
                 union.variants = variants
+                self._readers_of_input += variants
+        for node in self._readers_of_input:
+            node.keep_unknown()
 
     def __iter__(self) -> Iterator[Node]:
         return iter(self._nodes.values())
@@ -218,6 +237,8 @@ class NodeTree:
         """Yield the types behind unions, validators and references, and record those wrappers in `node`."""
         config = schema.get("config", config)
         _note_schema(node, schema, config)
+        if node.is_union or node.allows_coercion or pydantic_schemas.gives_input_to_user(schema):
+            self._readers_of_input.append(node)
         wrapped = self._wrapped(schema)
         if not wrapped and schema["type"] != "none":  # None is recorded as `nullable` and is not a branch
             yield _Branch(schema, config)

@@ -95,8 +95,9 @@ class Precheck:
             hints[key] = self._type(value, visited)
             if value.nullable and key not in node.drop_if_null:
                 hints[key] = Union[hints[key], None]  # noqa: UP007 - built at run time
-        undeclared = self._type(node.item, visited) if node.item else Raw
-        hints |= dict.fromkeys(self._ignored_keys.get(node, ()), undeclared)
+        if not node.drops_unknown:
+            undeclared = self._type(node.item, visited) if node.item else Raw
+            hints |= dict.fromkeys(self._ignored_keys.get(node, ()), undeclared)
 
         fields = []
         for n, (key, hint) in enumerate(hints.items()):

@@ -93,6 +93,13 @@ def has_validator_of_input(schema: Schema) -> bool:
     return False
 
 
+def gives_input_to_user(schema: Schema) -> bool:
+    """Return whether the user's code in a class gets the JSON object before its fields do."""
+    if is_users_function(getattr(schema.get("cls"), "model_validate_json", None)):
+        return True
+    return bool(schema.get("custom_init")) or has_validator_of_input(schema)
+
+
 def fields(schema: Schema, config: Mapping[str, Any]) -> Iterator[PydanticField]:
     """Yield the attributes in the schema of a class. A `RootModel` has none."""
     while "schema" in schema and schema["type"] not in _FIELD_LISTS:  # skip the class's validators
