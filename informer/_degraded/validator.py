@@ -3,6 +3,7 @@
 A known-bad key ends the validation at once, because it may be listed for a check or a decoder that hangs on the object.
 """
 
+import gc
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
@@ -83,6 +84,13 @@ class Validator:
                 `Exception`.
             TypeError: `decode` returned a coroutine.
         """
+        if len(obj.raw) > LARGE_BYTES and gc.isenabled():
+            # A decoder may keep an exception for each invalid item, and every collection would walk all their frames.
+            gc.disable()
+            try:
+                return self(obj)
+            finally:
+                gc.enable()
         value, problems, harmless = self._validate(obj, self.refusals)
         if not problems:
             return value, problems
@@ -138,6 +146,8 @@ class Validator:
                 _merge(problems, findings[_DECODER])
                 if secrets := self._secret_fields_of(error):
                     problems = secrets.hide(problems, obj.raw)
+                if len(obj.raw) > LARGE_BYTES:
+                    decode_errors.break_cycles(error)
             else:
                 if isinstance(value, Coroutine):
                     value.close()

@@ -11,7 +11,9 @@ import json
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache, partial
+from traceback import clear_frames
 from typing import Any, NamedTuple
 
 import msgspec
@@ -321,8 +323,13 @@ def pydantic_errors(error: Any, *, complete: bool = False) -> list[Any]:
         return [*error.errors()]
     if error.error_count() > _MAX_PYDANTIC_ERRORS:
         return [{"type": TOO_MANY_ERRORS_TYPE, "loc": (), "msg": _TOO_MANY_ERRORS, "input": None}]
-    if complete or error.error_count() <= _FIRST_PYDANTIC_ERRORS:
-        return [*error.errors(include_url=False)]
+    if not complete and error.error_count() > _FIRST_PYDANTIC_ERRORS:
+        with suppress(ValueError):  # the context of a custom error may have no JSON form
+            return _first_pydantic_errors(error)
+    return [*error.errors(include_url=False)]
+
+
+def _first_pydantic_errors(error: Any) -> list[Any]:
     # pydantic cannot list only the first entries, but it writes JSON three times as fast as it creates dicts.
     text = error.json(include_url=False, include_input=False)
     decoder = json.JSONDecoder()
@@ -404,6 +411,17 @@ def _from_cattrs(error: BaseException, values: fields.Values, path: Path) -> Ite
         value = values.at(inner_path) if inner_path != path else None
         type_names = [getattr(getattr(note, "type", None), "__name__", "") for note in notes[-1:]]
         yield _invalid_value(() if value is None else inner_path, value, describe(inner), type_names=type_names)
+
+
+def break_cycles(error: BaseException) -> None:
+    """Let reference counting free an exception group, which is much faster than the garbage collector.
+
+    The frame that raises a group has a list of its exceptions, and their tracebacks refer to that frame.
+    """
+    groups = [error] if isinstance(error, BaseExceptionGroup) else []
+    for group in groups:
+        clear_frames(group.__traceback__)
+        groups += [inner for inner in group.exceptions if isinstance(inner, BaseExceptionGroup)]
 
 
 def _extend_by_note(note: object, values: fields.Values, path: Path) -> Path:

@@ -3,11 +3,13 @@
 pydantic and cattrs collect every error, so each shape has five jobs:
 
 - `SHAPE.model` reads the object into a pydantic class.
-- `SHAPE.pydantic_call` and `SHAPE.cattrs_call` are the program's `decode` function alone. They include the parsers of
-  `Duration` and `Quantity`.
-- `SHAPE.after_pydantic` and `SHAPE.after_cattrs` are what the library adds to that call.
+- `SHAPE.pydantic_total` and `SHAPE.cattrs_total` are the whole validation with such a `decode` function.
+- `SHAPE.after_pydantic` and `SHAPE.after_cattrs` are what the library adds to the call of that function.
+
+The first three run with the garbage collector, as in a program, because the errors can give it more work than the decoder.
 """
 
+import gc
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
@@ -65,16 +67,17 @@ def _cattrs_decoder(shape: Shape) -> Callable[[KubeObject], object]:
     return lambda obj: converter.structure(obj.to_dict(), model)
 
 
-async def _model(shape: Shape, size: int, meter: Meter) -> None:
-    validate, obj = Validator([], Reader(shape.model("pydantic"), THINGS)), holding(shape.value(size))
+def _reader(shape: Shape) -> Reader[Any]:
+    return Reader(shape.model("pydantic"), THINGS)
+
+
+async def _total(decoder: Callable[[Shape], Any], shape: Shape, size: int, meter: Meter) -> None:
+    validate, obj = Validator([], decoder(shape)), holding(shape.value(size))
+    gc.collect(0)
     with meter:
+        gc.enable()  # the meter has disabled it
         assert validate(obj)[1]
-
-
-async def _call(decoder: Callable[[Shape], Any], shape: Shape, size: int, meter: Meter) -> None:
-    decode, obj = decoder(shape), holding(shape.value(size))
-    with meter, pytest.raises((ValueError, ExceptionGroup)):
-        decode(obj)
+        gc.collect(0)  # whatever was left for the collector while it was paused
 
 
 async def _after_call(decoder: Callable[[Shape], Any], shape: Shape, size: int, meter: Meter) -> None:
@@ -94,7 +97,7 @@ async def _after_call(decoder: Callable[[Shape], Any], shape: Shape, size: int, 
 def jobs() -> Iterator[tuple[str, Job, int]]:
     """Yield the name, the function and the usual size of each job."""
     for name, shape in SHAPES.items():
-        yield f"{name}.model", partial(_model, shape), shape.usual_size
+        yield f"{name}.model", partial(_total, _reader, shape), shape.usual_size
         for library, decoder in {"pydantic": _pydantic_decoder, "cattrs": _cattrs_decoder}.items():
-            yield f"{name}.{library}_call", partial(_call, decoder, shape), shape.usual_size
+            yield f"{name}.{library}_total", partial(_total, decoder, shape), shape.usual_size
             yield f"{name}.after_{library}", partial(_after_call, decoder, shape), shape.usual_size

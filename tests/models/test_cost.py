@@ -1,7 +1,9 @@
 """No object can keep a model or a decoder busy for long. The tests count work, and never time it."""
 
+import gc
 import json
 import logging
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -170,6 +172,135 @@ def test_very_many_unknown_fields_are_ignored():
     """When a class forbids unknown fields and an object has very many, it should remove them all and accept the object."""
     item = pytest.importorskip("pydantic").create_model("Item", __config__={"extra": "forbid"}, size=(int, 0))
     assert not problems("pydantic", list[item], [{f"key{n}": 1} for n in range(300)])
+    assert not problems("pydantic", list[item | int], [{f"key{n}": 1} for n in range(300)])
+
+
+@pytest.mark.parametrize("sizes", [["1s"], ["a"] * 200])
+def test_forbidden_key_costs_no_second_validation(sizes):
+    """When nothing can use a key that a class forbids, it should validate each object once, also a later one."""
+    pydantic = pytest.importorskip("pydantic")
+    seen = mock.Mock(side_effect=lambda name: name)
+    name = Annotated[str, pydantic.BeforeValidator(lambda value: seen(value))]  # noqa: PLW0108 - pydantic needs a signature
+    spec = pydantic.create_model("Spec", __config__={"extra": "forbid"}, name=name, sizes=list[Duration])
+    validate = validator("pydantic", spec | None)
+    without_key = validate(holding({"name": "a", "sizes": sizes}))[1]
+    for _ in range(5):
+        seen.reset_mock()
+        assert validate(holding({"name": "a", "sizes": sizes, "unknown": 1}))[1] == without_key
+        assert seen.call_count == 1
+
+
+@pytest.mark.parametrize("user", ["before", "wrap", "__init__", "model_validate_json", "root"])
+def test_code_above_a_class_gets_its_forbidden_keys(user):
+    """When the code of an enclosing class renames a key that a class forbids, it should get that key."""
+    pydantic = pytest.importorskip("pydantic")
+    spec = pydantic.create_model("Spec", __config__={"extra": "forbid"}, size=(int, 0))
+
+    def renamed(data):
+        return json.loads(json.dumps(data).replace("legacy", "size"))
+
+    class Thing(pydantic.BaseModel):
+        it: list[spec]
+
+        if user == "before":
+            rename = pydantic.model_validator(mode="before")(classmethod(lambda _, data: renamed(data)))
+        elif user == "wrap":
+            rename = pydantic.model_validator(mode="wrap")(classmethod(lambda _, data, read: read(renamed(data))))
+        elif user == "__init__":
+
+            def __init__(self, **data):
+                super().__init__(**renamed(data))
+
+        elif user == "model_validate_json":
+
+            @classmethod
+            def model_validate_json(cls, raw, **options):
+                return super().model_validate_json(raw.replace(b"legacy", b"size"), **options)
+
+    class Root(pydantic.RootModel[Thing]):
+        @classmethod
+        def model_validate_json(cls, raw, **options):
+            return super().model_validate_json(raw.replace(b"legacy", b"size"), **options).root
+
+    read = Reader(Root if user == "root" else Thing, THINGS).read
+    assert read(holding([{"legacy": 3, "unknown": 1}])).it[0].size == 3
+
+
+def test_forbidden_key_still_chooses_the_class_of_a_union():
+    """When only one class of a union allows an unknown key, it should read the object as that class, with the key."""
+    pydantic = pytest.importorskip("pydantic")
+    closed, open_ = (pydantic.create_model("Spec", __config__={"extra": extra}) for extra in ("forbid", "allow"))
+    read = Reader(make("pydantic", it=(closed | open_, REQUIRED)), THINGS).read
+    assert read(holding({"unknown": 1})).it.model_extra == {"unknown": 1}
+
+
+@pytest.mark.usefixtures("few_errors_are_listed")
+@pytest.mark.parametrize("as_model", [True, False])
+@pytest.mark.parametrize("context", [b"\xff", ["\ud800"], {frozenset(): 1}], ids=["bytes", "surrogate", "key"])
+def test_very_many_errors_without_a_json_form_are_located(context, as_model):
+    """When the context of very many errors cannot be written as JSON, it should still name the invalid fields."""
+    pydantic = pytest.importorskip("pydantic")
+
+    def reject(_value):
+        raise pytest.importorskip("pydantic_core").PydanticCustomError("odd", "is odd", {"detail": context})
+
+    hint = list[Annotated[int, pydantic.AfterValidator(reject)]]
+    validate = validator("pydantic", hint) if as_model else Validator([], pydantic_decoder(hint))
+    problem = validate(holding([1] * 300))[1][99]
+    assert (problem.path, problem.reason) == (("it", 99), "is odd")
+
+
+@pytest.fixture
+def collector():
+    """Enables the garbage collector again after a test that has disabled it."""
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("collector")
+@pytest.mark.parametrize("error", [None, ValueError, MemoryError])
+@pytest.mark.parametrize(("size", "was_enabled"), [(10, True), (reader.LARGE_BYTES, True), (reader.LARGE_BYTES, False)])
+def test_collector_is_paused_only_for_a_large_object(size, was_enabled, error):
+    """When an object is large, it should pause the collector, and restore its state however the decoder ends."""
+    states = []
+
+    def decode(obj):
+        states.append(gc.isenabled())
+        if error:
+            raise error
+        return obj
+
+    if not was_enabled:
+        gc.disable()
+    with pytest.raises(MemoryError) if error is MemoryError else nullcontext():
+        Validator([], decode)(holding("a" * size))
+    assert (states, gc.isenabled()) == ([size == 10], was_enabled)
+
+
+@pytest.mark.usefixtures("collector")
+def test_exception_groups_of_a_large_object_need_no_collector():
+    """When a decoder raises nested groups as cattrs does, it should leave none of their exceptions to the collector."""
+
+    class ItemError(ValueError):
+        pass
+
+    alive = weakref.WeakSet()
+
+    def structure(depth):
+        if not depth:
+            raise ItemError
+        errors = []
+        try:
+            structure(depth - 1)
+        except (ItemError, ExceptionGroup) as error:
+            errors.append(error)
+            if depth == 1:
+                alive.add(error)
+        raise ExceptionGroup("invalid", errors)
+
+    gc.disable()
+    assert Validator([], lambda _: structure(3))(holding("a" * reader.LARGE_BYTES))[1][0].reason == "ItemError"
+    assert not alive
 
 
 @pytest.mark.usefixtures("few_errors_are_listed")
@@ -457,7 +588,7 @@ def test_class_that_is_used_twice_is_not_recursive(library):
         jobs.distinct_quantities,
         jobs.missing_fields_with_pydantic,
         jobs.deep_recursive_union,
-        *(pytest.param(job, id=name) for name, job, _ in growth_decoders.jobs() if not name.endswith("_call")),
+        *(pytest.param(job, id=name) for name, job, _ in growth_decoders.jobs() if not name.endswith("_total")),
     ],
 )
 async def test_worst_objects_cost_linear_work(job):
