@@ -5,23 +5,30 @@ write may omit a value, and in case of doubt the value has to be sent. `json_equ
 imitates the API server, and RFC 6902 compares numbers by value.
 """
 
+import json
 from typing import Any
 
 import msgspec
 
+_MAX_KEYS_FOR_MSGSPEC = 1000
+"""msgspec takes quadratic time to sort keys that are almost in order, as in a stored map to which one key was added."""
+
 
 def canonical_json(value: Any) -> bytes:
     """Return JSON with sorted keys, so that equal values have equal bytes."""
-    return msgspec.json.encode(value, order="deterministic")
+    unsorted = msgspec.json.encode(value)
+    if unsorted.count(b'":') <= _MAX_KEYS_FOR_MSGSPEC:
+        return msgspec.json.encode(value, order="deterministic")
+    return msgspec.json.encode(json.loads(unsorted, object_pairs_hook=lambda fields: dict(sorted(fields))))
 
 
 def same_json(one: Any, other: Any) -> bool:
     """Return whether two decoded JSON values have the same canonical JSON, so that 1 differs from 1.0."""
     if one != other:
         return False
-    if isinstance(one, str):  # the most common case needs no encoding
+    if one is other or isinstance(one, str):  # the most common cases need no encoding
         return True
-    return canonical_json(one) == canonical_json(other)
+    return msgspec.json.encode(one) == msgspec.json.encode(other) or canonical_json(one) == canonical_json(other)
 
 
 def json_equal(one: Any, other: Any) -> bool:
