@@ -202,8 +202,9 @@ def _value_at(value: Any, path: Path) -> Any:
     """Return the value at a path, or None. The path of a JSON Patch may lead through a list."""
     for step in path:
         if isinstance(value, list):
-            value = {str(index): item for index, item in enumerate(value)}
-        value = value.get(step) if isinstance(value, dict) else None
+            value = value[int(step)] if str(step).isdecimal() and int(step) < len(value) else None
+        else:
+            value = value.get(step) if isinstance(value, dict) else None
     return value
 
 

@@ -20,7 +20,7 @@ from informer._core.errors import ApiError, ContentNotKeptError
 from informer._core.objects import KubeObject
 from informer._core.problems import Path
 from informer._core.resource import Resource
-from informer.controller._writes.encode.operations import Operations, overlap
+from informer.controller._writes.encode.operations import Operations
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop import merge_patch
 from informer.controller._writes.ownership.replaced_lists import Replaced
@@ -144,12 +144,12 @@ class _JsonPatch(MergePatch):
         if _RESOURCE_VERSION in operations.mentioned:
             return {}
         replaced: dict[Path, Any] = {}
-        tested: list[Steps] = []
+        tested: set[Steps] = set()
         for operation in operations.items:
             path = steps_of(operation["path"])
             if operation["op"] == "test":
-                tested.append(path)
-            elif _overwrites(operation["op"], path) and not any(path[: len(one)] == one for one in tested):
+                tested.add(path)
+            elif _overwrites(operation["op"], path) and tested.isdisjoint(_prefixes(path)):
                 replaced[path] = operation.get("value")
         return replaced
 
@@ -157,20 +157,22 @@ class _JsonPatch(MergePatch):
         """Return the list items that the operations remove or replace by index, without a `test` of that item."""
         if _RESOURCE_VERSION in self._operations.mentioned:
             return []
-        items: list[Steps] = []
-        tested: list[Steps] = []
+        spans: list[tuple[Steps, int, int]] = []
+        tested: set[Steps] = set()
+        around_tested: set[Steps] = set()
         removals: Counter[Steps] = Counter()
         for operation in self._operations.items:
             path = steps_of(operation["path"])
             if operation["op"] == "test":
-                tested.append(path)
+                tested.add(path)
+                around_tested.update(_prefixes(path))
             elif operation["op"] in {"remove", "replace"} and path and path[-1].isdecimal():
                 parent = path[:-1]
-                if not any(overlap(path, one) for one in tested):
+                if path not in around_tested and tested.isdisjoint(_prefixes(path)):
                     # Each earlier removal may have moved the next item to this index.
-                    items += [(*parent, str(int(path[-1]) + shift)) for shift in range(removals[parent] + 1)]
+                    spans.append((parent, int(path[-1]), int(path[-1]) + removals[parent] + 1))
                 removals[parent] += operation["op"] == "remove"
-        return items
+        return _items_in(spans)
 
     # ------------------------------------------------------------------ stage 4: send
 
@@ -294,6 +296,21 @@ def _content(state: Base) -> dict[str, Any]:
         return state.to_dict()
     except ContentNotKeptError:
         return {}
+
+
+def _prefixes(path: Steps) -> list[Steps]:
+    """Return a path and the paths of all that contains it."""
+    return [path[:length] for length in range(len(path) + 1)]
+
+
+def _items_in(spans: Sequence[tuple[Steps, int, int]]) -> list[Steps]:
+    """Return the path of each item once, given the path of a list with a start and a stop index for each span."""
+    items: list[Steps] = []
+    listed_up_to: Counter[Steps] = Counter()
+    for parent, start, stop in sorted(spans):
+        items += [(*parent, str(index)) for index in range(max(start, listed_up_to[parent]), stop)]
+        listed_up_to[parent] = max(stop, listed_up_to[parent])
+    return items
 
 
 def _overwrites(op: str, path: Steps) -> bool:
