@@ -12,7 +12,7 @@ import sys
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import date, datetime
-from functools import partial
+from functools import lru_cache, partial
 from importlib import import_module
 from types import CellType, FunctionType, LazyImportType, SimpleNamespace
 from typing import Any, Literal, Optional, TypeGuard
@@ -121,6 +121,7 @@ def describe(cls: type, local_classes: Mapping[str, type]) -> Description:
     return Description(attributes, cls)
 
 
+@lru_cache(4096)
 def camel(name: str) -> str:
     """Convert an attribute name to the key that Kubernetes would normally use: `node_name` becomes `nodeName`."""
     first, *others = name.strip("_").split("_")
@@ -562,10 +563,12 @@ def empty_defaults(instance: Any) -> set[str]:
 
     These classes do not record what the caller set, so this is the best sign that an attribute was left alone.
     """
-    defaults = _defaults(type(instance))
+    cls: type = type(instance)
+    defaults = _defaults(cls)
     return {name for name, default in defaults.items() if _is_empty_default(getattr(instance, name, None), default)}
 
 
+@lru_cache(1024)
 def _defaults(cls: Any) -> dict[str, Any]:
     if issubclass(cls, msgspec.Struct):
         return _struct_defaults(cls)
@@ -578,12 +581,14 @@ def _defaults(cls: Any) -> dict[str, Any]:
 
 
 def _is_empty_default(value: Any, default: Any) -> bool:
+    if value is None and default is None:
+        return True
     # attrs and msgspec wrap a factory in an object with `factory`, and `pydantic.Field` has `default_factory`.
     has_factory = hasattr(default, "factory") or getattr(default, "default_factory", None) is not None
     if value is None:
         plain_default = getattr(default, "default", default)  # unwraps a `pydantic.Field`
         return not has_factory and plain_default is None
-    if not isinstance(value, str | int | Collection) or value:
+    if not isinstance(value, (str, int, Collection)) or value:
         return False
     if has_factory:
         return True  # the factory is not called, and is assumed to return an empty value

@@ -1,12 +1,19 @@
 """`EncodedInstance`: a model instance converted to JSON, with the facts about its keys that a write needs."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import repeat
 from typing import Any, NamedTuple
 
 import msgspec
 
+from informer._models import work
 from informer._models.classes import named_keys
 from informer._models.spelling import fold, nearest_first
+
+CONTAINERS = (dict, list)
+"""The JSON values that hold others. In a hot loop, `dict | list` would build a new union each time."""
+PLAIN_SCALARS = frozenset({str, int, bool, type(None)})
+"""The types whose values need no conversion. A float may be NaN."""
 
 
 class Dropped(NamedTuple):
@@ -69,13 +76,15 @@ class EncodedInstance(dict[str, Any]):
     def _other_spellings(self, stored: Mapping[str, Any], key: str) -> Sequence[str]:
         if key not in self.guessed:
             return self.aliases.get(key, ())
-        spellings = {other for other in stored if other not in self and fold(other) == fold(key)}
+        work.spend(10 + 3 * len(stored))
+        folded = fold(key)
+        spellings = {other for other in stored if other not in self and fold(other) == folded}
+        if not spellings:
+            return ()
         if not self.reads_hyphens:
             spellings = {other for other in spellings if "-" not in other}
-        if spellings:
-            # A key belongs to the attribute that names it, even if an apply has left that attribute out as None.
-            spellings -= named_keys(type(self.instance))
-        return nearest_first(key, spellings)
+        # A key belongs to the attribute that names it, even if an apply has left that attribute out as None.
+        return nearest_first(key, spellings - named_keys(type(self.instance)))
 
 
 class EncodedDict(dict[str, Any]):
@@ -102,12 +111,18 @@ def find_all[T](encoded: Any, cls: type[T]) -> Iterator[T]:
         value = pending.pop()
         if isinstance(value, cls):
             yield value
-        if isinstance(value, dict):
-            pending += value.values()
-        elif isinstance(value, list):
-            pending += value
+        if isinstance(value, CONTAINERS):
+            work.spend(4 + len(value))
+            pending += value.values() if isinstance(value, dict) else value
+
+
+def has_containers(items: Iterable[Any]) -> bool:
+    """Return whether one of the items of a list is a map or a list."""
+    return any(map(isinstance, items, repeat(CONTAINERS)))
 
 
 def has_instances(encoded: Any) -> bool:
     """Return whether an encoded value is an instance or contains one."""
-    return next(instances_in(encoded), None) is not None
+    if isinstance(encoded, EncodedInstance):
+        return True
+    return isinstance(encoded, CONTAINERS) and next(instances_in(encoded), None) is not None

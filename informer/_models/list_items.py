@@ -11,13 +11,17 @@ An item that is left without a partner counts as new.
 
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
+from heapq import nsmallest
 from typing import Any, NamedTuple
 
 from informer._codec.json_equality import canonical_json, same_json
-from informer._core.problems import Path
+from informer._models import work
+from informer._models.encoded import CONTAINERS
 
 type _Objects = Mapping[int, Mapping[str, Any]]
 """List items that are JSON objects, by index."""
+type Scalar = tuple[int, object]
+"""The hash of a path within a list item, and the value there. Unlike the path, its hash does not grow with the depth."""
 
 _IDENTIFYING_KEYS = ("uid", "name", "type", "key")
 """The fields by which Kubernetes usually identifies list items, most reliable first."""
@@ -32,6 +36,7 @@ def pair_with_stored(read: Sequence[Any], stored: Sequence[Any]) -> list[tuple[A
 
     The order is usually the same, but a set or a validator may have reordered or filtered the items.
     """
+    work.spend(10 * len(read))
     stored_index = _pair_unfiltered(read, stored) if len(read) == len(stored) else pair_items(read, stored)
     return [(item, stored[stored_index[n]] if n in stored_index else None) for n, item in enumerate(read)]
 
@@ -39,7 +44,7 @@ def pair_with_stored(read: Sequence[Any], stored: Sequence[Any]) -> list[tuple[A
 def _pair_unfiltered(read: Sequence[Any], stored: Sequence[Any]) -> dict[int, int]:
     """Pair two lists of the same length by index, unless `pair_items` shows that the items were reordered."""
     by_index = {n: n for n, item in enumerate(read) if _may_be_read_from(item, stored[n])}
-    if len(read) == 1 or all(map(_is_part_of, read, stored, strict=True)):
+    if len(read) == 1 or _is_in_order(read, stored):
         return by_index  # no other order can match better, and a recursive model would search for one at every level
 
     recognized = pair_items(read, stored)
@@ -58,17 +63,39 @@ def _pair_unfiltered(read: Sequence[Any], stored: Sequence[Any]) -> dict[int, in
     return recognized | {n: m for n, m in remaining.items() if all(_compare(read[n], stored[m]))}
 
 
-def _is_part_of(item: Any, stored_item: Any) -> bool:
-    """Return whether the stored item has every scalar of an item at the same path. Null counts as absent."""
-    pending = [(item, stored_item)]
-    for value, stored in pending:  # the list grows meanwhile, so that no depth needs recursion
-        if isinstance(value, dict) and isinstance(stored, dict):
-            pending += zip(value.values(), map(stored.get, value), strict=True)
-        elif isinstance(value, list) and isinstance(stored, list) and len(value) == len(stored):
-            pending += zip(value, stored, strict=True)
-        elif value is not None and value != stored:
+def _is_in_order(read: Sequence[Any], stored: Sequence[Any]) -> bool:
+    """Return whether no value that the model has added to an item could come from another stored item.
+
+    A model adds defaults and values in its own format. Null counts as absent, and undeclared values are not walked.
+    """
+    added: set[Scalar] = set()
+    replaced: set[Scalar] = set()
+    read_paths: set[int] = set()
+    dropped_paths: set[int] = set()
+    pending = [(0, *pair) for pair in zip(read, stored, strict=True)]
+    while pending:
+        path, value, original = pending.pop()
+        if value == original:
+            continue
+        if value is None:
+            dropped_paths.add(path)
+            continue
+        read_paths.add(path)
+        if isinstance(value, dict) and (original is None or isinstance(original, dict)):
+            fields = original or {}
+            work.spend(15 + 4 * (len(value) + len(fields)))
+            pending += [(hash((path, key)), value.get(key), fields.get(key)) for key in value | fields]
+        elif isinstance(value, list) and (original is None or isinstance(original, list)):
+            if original is not None and len(original) != len(value):
+                return False
+            work.spend(20 + 8 * len(value))
+            pending += [(hash((path, n)), item, original and original[n]) for n, item in enumerate(value)]
+        elif isinstance(value, CONTAINERS) or isinstance(original, CONTAINERS):
             return False
-    return True
+        else:
+            added.add((path, value))
+            replaced.add((path, original))
+    return not added or (added.isdisjoint(replaced) and read_paths.isdisjoint(dropped_paths))
 
 
 def _may_be_read_from(item: Any, stored_item: Any) -> bool:
@@ -81,6 +108,7 @@ def _may_be_read_from(item: Any, stored_item: Any) -> bool:
 
 def pair_items(new: Sequence[Any], old: Sequence[Any]) -> dict[int, int]:
     """Return the index in `old` for each index in `new` whose item continues an old one."""
+    work.spend(15 * (len(new) + len(old)))
     same_length = len(new) == len(old)  # otherwise items were added or removed, and an index means nothing
     pairs, unpaired_old = _pair_equal(new, old, same_length=same_length)
     if same_length:
@@ -136,10 +164,13 @@ def _is_unique_name(key: str, items: Sequence[Any]) -> bool:
 
 def _pair_similar(new: _Objects, old: _Objects, *, same_length: bool) -> dict[int, int]:
     """Pair by the number of equal values, and then by index. An item with two equal matches gets neither."""
-    if not new:
+    if not (new and old):
         return {}
     index = _ValueIndex(old, max_holders=max(_MIN_CANDIDATES, _MAX_COMPARISONS // len(new)))
-    scores = {n: index.candidates(item, same_index=n if same_length else None) for n, item in new.items()}
+    values = {n: {*scalars(item)} for n, item in new.items()}
+    if same_length and all(index.is_best_match(values[n], n) for n in new):
+        return {n: n for n in new}  # the items were changed in place, so no other pairs need a score
+    scores = {n: index.candidates(values[n], same_index=n if same_length else None) for n in new}
     best_first = sorted(
         ((n, m) for n in new for m in scores[n]), key=lambda pair: scores[pair[0]][pair[1]], reverse=True
     )
@@ -179,9 +210,19 @@ class _ValueIndex:
             for value in values:
                 self._holders[value].append(m)
 
-    def candidates(self, item: Mapping[str, Any], same_index: int | None) -> dict[int, _Score]:
-        """Return the scores of the old items that `item` may safely be paired with."""
-        values = {*scalars(item)}
+    def is_best_match(self, values: set[Scalar], m: int) -> bool:
+        """Return whether rare values prove that no old item has more of these values than the one at index `m`."""
+        if m not in self._values:
+            return False
+        equal_values = self._count_equal(values, m)
+        # If that item lacks three values, a better one lacks at most two, so it has one of any three that we look up.
+        rarest = nsmallest(len(values) - equal_values, (self._holders.get(value, ()) for value in values), key=len)
+        if any(len(holders) > self._max_holders for holders in rarest):
+            return False
+        return all(self._count_equal(values, other) <= equal_values for other in set[int]().union(*rarest))
+
+    def candidates(self, values: set[Scalar], same_index: int | None) -> dict[int, _Score]:
+        """Return the scores of the old items with which an item that has these values may safely be paired."""
         share_rare_value: set[int] = set()
         common_values = 0
         for value in values:
@@ -196,22 +237,26 @@ class _ValueIndex:
         best_uncompared = _Score(common_values, has_same_index=False)
         scores = {}
         for m in share_rare_value | (self._values.keys() & {same_index}):
-            score = _Score(len(values & self._values[m]), m == same_index)
+            score = _Score(self._count_equal(values, m), m == same_index)
             stayed_in_place = m == same_index and m in share_rare_value  # that is enough, however much else changed
             if score > best_uncompared or stayed_in_place:
                 scores[m] = score
         return scores
 
+    def _count_equal(self, values: set[Scalar], m: int) -> int:
+        work.spend(15 + min(len(values), len(self._values[m])))
+        return len(values & self._values[m])
 
-def scalars(value: Any) -> Iterator[tuple[Path, object]]:
-    """Yield each scalar in a JSON value together with its path. Null counts as absent."""
-    pending: list[tuple[Path, Any]] = [((), value)]  # recursion would pass each scalar up through every level
+
+def scalars(value: Any) -> Iterator[Scalar]:
+    """Yield each scalar in a JSON value. Null counts as absent."""
+    pending = [(0, value)]  # recursion would pass each scalar up through every level
     while pending:
         path, value = pending.pop()
-        if isinstance(value, dict):
-            pending += [((*path, key), inner) for key, inner in value.items()]
-        elif isinstance(value, list):
-            pending += [((*path, n), inner) for n, inner in enumerate(value)]
+        if isinstance(value, CONTAINERS):
+            work.spend(5 + 14 * len(value))  # which includes indexing them
+            steps = value.items() if isinstance(value, dict) else enumerate(value)
+            pending += [(hash((path, step)), inner) for step, inner in steps]
         elif value is not None:
             yield path, value
 
@@ -227,11 +272,14 @@ def _mismatch(one: Sequence[Any], other: Sequence[Any]) -> tuple[int, int]:
 
 def _compare(one: Any, other: Any) -> Iterator[bool]:
     """Yield, for each path at which both have a value, whether the two values are equal."""
-    if isinstance(one, dict) and isinstance(other, dict):
-        for key, value in one.items():
-            yield from _compare(value, other.get(key))
-    elif isinstance(one, list) and isinstance(other, list):
-        for pair in zip(one, other, strict=False):
-            yield from _compare(*pair)
-    elif one is not None and other is not None:
-        yield bool(one == other)
+    pending = [(one, other)]
+    while pending:
+        one, other = pending.pop()
+        if isinstance(one, dict) and isinstance(other, dict):
+            work.spend(10 + 4 * len(one))
+            pending += zip(one.values(), map(other.get, one), strict=True)
+        elif isinstance(one, list) and isinstance(other, list):
+            work.spend(10 + 4 * len(one))
+            pending += zip(one, other, strict=False)
+        elif one is not None and other is not None:
+            yield bool(one == other)

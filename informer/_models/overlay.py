@@ -12,16 +12,17 @@ difference between the two is meant. The result is the whole object.
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from itertools import repeat
 from typing import Any
 
 from attrs import Factory, frozen
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.problems import Path, path_text
-from informer._models import write_back
-from informer._models.encoded import EncodedDict, EncodedInstance, find_all, has_instances
+from informer._models import work, write_back
+from informer._models.encoded import CONTAINERS, EncodedDict, EncodedInstance, find_all, has_containers, has_instances
 from informer._models.list_items import pair_with_stored
-from informer._models.position import Position, is_comparable, key_in, with_stored_map_keys
+from informer._models.position import Position, has_literal_items, is_comparable, key_in, with_stored_map_keys
 from informer._models.undeclared_fields import OldItem, continued_items
 
 
@@ -52,6 +53,8 @@ class Overlay:
     def _value(self, at: Position) -> Any:
         if origin := self._origin_of(at.written):
             at = Position(at.path, at.written, *origin)
+        work.spend(25)
+        work.spend_on_comparison(at.stored)
         if at.stored is not None and _is_same(at.written, at.read):
             return at.stored
         if at.stored is None and self._is_plain(at.written):
@@ -73,6 +76,7 @@ class Overlay:
 
     def _changed_object(self, at: Position) -> dict[str, Any]:
         _, written, read, stored = at
+        work.spend(40)
         _add_alias_parents(written)
         _add_alias_parents(read)
         deleted = {key_in(read, stored, key) for key in read if key not in written}
@@ -98,6 +102,8 @@ class Overlay:
         return key
 
     def _list(self, at: Position) -> list[Any]:
+        if has_literal_items(at):
+            return [*at.written]
         old: list[tuple[Any, Any]] = []
         if isinstance(at.read, list) and isinstance(at.stored, list):
             old = pair_with_stored(at.read, at.stored)
@@ -128,21 +134,27 @@ def _origins(read: Any, stored: Any) -> dict[int, OldItem]:
 
 def _objects(read: Any, stored: Any) -> Iterator[tuple[EncodedInstance | EncodedDict, Any]]:
     """Yield each instance and each dict, which may be a `TypedDict`, with the stored object that it was read from."""
-    pending = [(read, stored)]
-    for value, stored_value in pending:  # the list grows meanwhile, so that no depth needs recursion
+    pending = [(read, stored, False)]
+    for value, stored_value, is_lossless in pending:  # the list grows meanwhile, so that no depth needs recursion
         if isinstance(value, EncodedInstance | EncodedDict) and isinstance(stored_value, dict):
+            work.spend(40 + 2 * len(value))
             yield value, stored_value
-            pending += _fields(value, stored_value)
-        elif isinstance(value, list) and isinstance(stored_value, list):
-            is_lossless = value == stored_value
-            pending += zip(value, stored_value, strict=True) if is_lossless else pair_with_stored(value, stored_value)
+            pending += [(*field, is_lossless) for field in _fields(value, stored_value)]
+        elif isinstance(value, list) and isinstance(stored_value, list) and has_containers(value):
+            work.spend(10 * len(value))
+            if not is_lossless:  # otherwise an outer list has been compared already
+                work.spend_on_comparison(stored_value)
+            if is_lossless or value == stored_value:
+                pending += zip(value, stored_value, repeat(True))
+            else:
+                pending += [(*pair, False) for pair in pair_with_stored(value, stored_value)]
 
 
 def _fields(read: dict[str, Any], stored: dict[Any, Any]) -> list[OldItem]:
     """Return the read and the stored value of each field that is an object or a list."""
     if not read.keys() <= stored.keys():
         read = with_stored_map_keys(Position((), {}, read, stored)).read
-    return [(one, stored.get(key_in(read, stored, key))) for key, one in read.items() if isinstance(one, dict | list)]
+    return [(one, stored.get(key_in(read, stored, key))) for key, one in read.items() if isinstance(one, CONTAINERS)]
 
 
 def _is_same(written: Any, read: Any) -> bool:
@@ -156,6 +168,7 @@ def _is_same(written: Any, read: Any) -> bool:
 
 
 def _is_same_field(written: dict[str, Any], read: dict[str, Any], key: str) -> bool:
+    work.spend(6)
     if key not in read or not _is_same(written[key], read[key]):
         return False
     if written[key] is None or not (isinstance(written, EncodedInstance) and isinstance(read, EncodedInstance)):
@@ -179,6 +192,8 @@ def _add_alias_parents(encoded: dict[str, Any]) -> None:
 
 def _hides_items(pairs: Sequence[tuple[Any, Any]], stored: Sequence[Any]) -> bool:
     """Return whether a stored item has no counterpart among those that were read. A set may drop exact duplicates."""
+    if all(item is not None for _, item in pairs) and len(pairs) == len(stored):
+        return False
     if len(pairs) < len({*map(canonical_json, stored)}):
         return True
     paired = {canonical_json(item) for _, item in pairs}

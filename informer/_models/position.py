@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from informer._codec.json_equality import same_json
 from informer._core.problems import Path
 from informer._models import leaves
-from informer._models.encoded import EncodedInstance
+from informer._models.encoded import EncodedInstance, has_containers
 
 
 class Position(NamedTuple):
@@ -25,6 +26,13 @@ def is_comparable(at: Position) -> bool:
         return True
     # If the caller has switched to another class of a union, the fields of the old class say nothing about the new one.
     return has_class_of(at.written, at.read)
+
+
+def has_literal_items(at: Position) -> bool:
+    """Return whether a written list has only scalars, and the model has neither reformatted nor hidden a stored item."""
+    if has_containers(at.written):
+        return False
+    return not isinstance(at.read, list) or same_json(at.read, at.stored)
 
 
 def has_class_of(written: EncodedInstance, read: Any) -> bool:

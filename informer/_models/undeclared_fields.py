@@ -15,6 +15,7 @@ from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._core.problems import Path, path_text
+from informer._models import work
 from informer._models.encoded import EncodedDict, EncodedInstance, has_instances
 from informer._models.list_items import have_names, pair_items, pair_with_stored
 from informer._models.position import Position, is_comparable, key_in, undeclared, with_stored_map_keys
@@ -47,6 +48,8 @@ def continued_items(
         ValueError: Undeclared fields depend on whether an item is new or is a changed copy.
     """
     as_read = {n: origin[0] for n, item in enumerate(at.written) if (origin := origin_of(item))}
+    if len(as_read) == len(at.written):
+        return {}
     # An item with an origin takes part as it was read. It then claims its own old item, however much it has changed.
     items = [as_read.get(n, item) for n, item in enumerate(at.written)]
     claimed = {*map(id, as_read.values())}
@@ -103,6 +106,10 @@ def _guessed(
 
 def _inherited(written: Any, read: Any, stored: Any, origin_of: _OriginOf) -> Iterator[str]:
     """Yield the dotted path of each undeclared field that a value gets from the stored value that it replaces."""
+    work.spend(10)
+    if written == read == stored:
+        return
+    work.spend_on_comparison(stored)
     if all(isinstance(value, list) for value in (written, read, stored)):
         old = pair_with_stored(read, stored)
         for n, m in pair_items(written, read).items():
@@ -138,6 +145,10 @@ def _undeclared_paths(encoded: Any, stored: Any, *, was_read: bool = False) -> I
 
     If `encoded` was read from `stored`, a dict in it counts as a class too, because it may be a `TypedDict`.
     """
+    work.spend(10)
+    if encoded == stored:
+        return
+    work.spend_on_comparison(stored)
     if isinstance(encoded, list) and isinstance(stored, list):
         for pair in pair_with_stored(encoded, stored):
             yield from _undeclared_paths(*pair, was_read=was_read)

@@ -1,4 +1,4 @@
-"""The budget for reading one object, which a union would otherwise multiply by the number of its branches.
+"""The budget for reading one object into a model, or for encoding one write and comparing it with the stored object.
 
 A step is about 0.1 µs. The budget counts work and not time, so it does not depend on the machine or its load.
 """
@@ -6,12 +6,15 @@ A step is about 0.1 µs. The budget counts work and not time, so it does not dep
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 
+import msgspec
+
 from informer._core.work_budget import WorkBudget
 
 MAX_STEPS = 20_000_000
+MAX_STEPS_OF_WRITE = 30_000_000
 _STEPS_PER_BYTE = 13  # for an object of more than 1.5 MB; only a union takes more
 
-budget: ContextVar[WorkBudget | None] = ContextVar("budget of the object that is being read", default=None)
+budget: ContextVar[WorkBudget | None] = ContextVar("budget of the object that is read or written", default=None)
 
 
 def limited(raw: bytes, share: float = 1) -> AbstractContextManager[object]:
@@ -20,6 +23,12 @@ def limited(raw: bytes, share: float = 1) -> AbstractContextManager[object]:
 
 
 def spend(steps: int) -> None:
-    """Pay for work in advance, unless the object is too small to need a budget."""
+    """Pay for work in advance, unless the object that is read is too small to need a budget."""
     if (current := budget.get()) is not None:
         current.spend(steps=steps)
+
+
+def spend_on_comparison(value: object) -> None:
+    """Pay for comparing a map or a list as a whole. A walk does that again at each level, for all that is below it."""
+    if isinstance(value, dict | list):
+        spend(len(msgspec.json.encode(value)) // 5)

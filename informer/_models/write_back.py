@@ -28,9 +28,18 @@ from attrs import Factory, frozen
 
 from informer._codec.json_equality import same_json
 from informer._core.problems import Path
+from informer._models import work
 from informer._models.encoded import EncodedInstance
 from informer._models.list_items import pair_with_stored
-from informer._models.position import Position, has_class_of, is_comparable, key_in, undeclared, with_stored_map_keys
+from informer._models.position import (
+    Position,
+    has_class_of,
+    has_literal_items,
+    is_comparable,
+    key_in,
+    undeclared,
+    with_stored_map_keys,
+)
 from informer._models.undeclared_fields import continued_items, reject_replaced_items
 
 UNKNOWN = sentinel("UNKNOWN")
@@ -92,6 +101,8 @@ class WriteBack:
         `compare` is true inside an instance that has a counterpart in `read`. Outside instances, the caller's own dicts
         and lists are sent as they are.
         """
+        work.spend(12)
+        work.spend_on_comparison(at.stored)
         if compare and _can_send_stored(at):
             return at.stored  # keeps the server's format, such as `60s`, or a string that was converted to a dict
         if isinstance(at.written, dict):
@@ -108,6 +119,7 @@ class WriteBack:
         if mode is not WriteMode.ITEM and self._is_switch(at):
             return self._switched_object(at, mode)
         written = at.written
+        work.spend(30 + 10 * len(written))
         stored = at.stored if isinstance(at.stored, dict) else {}
         read: Any = at.read if is_comparable(at) else None
         if mode is WriteMode.ITEM:
@@ -154,6 +166,7 @@ class WriteBack:
         """Return the new class of a union with its own defaults. Nothing in it is passed on from the old class."""
         self.switched.append(at)
         result = self._object(at._replace(read=None, stored=None), mode, compare=False)
+        work.spend(2 * len(self.passed_on))
         for path in [path for path in self.passed_on if path[: len(at.path)] == at.path]:
             del self.passed_on[path]
         return result
@@ -182,6 +195,7 @@ class WriteBack:
 
     def _is_uncertain(self, path: Path) -> bool:
         """Return whether a field is uncertain, contains an uncertain field, or is inside one."""
+        work.spend(3 * len(self.uncertain))
         return any(path[: len(other)] == other[: len(path)] for other in self.uncertain)
 
     def _new_key(self, written: dict[str, Any], key: str, path: Path) -> str:
@@ -213,6 +227,8 @@ class WriteBack:
 
     def _list(self, at: Position, mode: WriteMode, *, compare: bool) -> list[Any]:
         """Return the items to send, each compared with the stored item that it continues."""
+        if has_literal_items(at):
+            return [*at.written]
         stored = at.stored if isinstance(at.stored, list) else []
         continued = {}
         if isinstance(at.read, list):
@@ -262,18 +278,20 @@ def _sets_default_explicitly(written: dict[str, Any], read: dict[str, Any], key:
             return value is not None  # None would only remove a field that is already absent
     if not isinstance(value, dict):
         return False
+    work.spend(5 * len(value))
     return any(_sets_default_explicitly(value, read[key], inner_key) for inner_key in value)
 
 
 def _key_in_read(read: dict[str, Any], stored: Mapping[str, Any], key: str) -> str:
     """Return the key under which `read` has a field that the caller's dict spells as the stored object does."""
-    if key in read:
+    if key in read or not isinstance(read, EncodedInstance):  # a map has no other spellings
         return key
     return next((candidate for candidate in read if key_in(read, stored, candidate) == key), key)
 
 
 def spellings(read: Any, stored: Any) -> Iterator[tuple[tuple[type, str], str]]:
     """Yield `((class, guessed key), stored key)` for each attribute in one object whose class names no key for it."""
+    work.spend(10)
     if isinstance(read, list) and isinstance(stored, list):
         for read_item, stored_item in pair_with_stored(read, stored):
             yield from spellings(read_item, stored_item)

@@ -17,6 +17,7 @@ from tests.bench import growth_cases as jobs
 from tests.bench import growth_decoders as decoders
 from tests.bench import growth_models as models
 from tests.bench import growth_rejections as rejections
+from tests.bench import growth_writes as writes
 
 
 class CpuTime:
@@ -101,6 +102,14 @@ CASES = {
         Case(jobs.yaml_fraction, 100_000, PeakMemory),
         Case(jobs.updates_of_one_label, 20, PeakMemory),
         Case(jobs.writes_beside_a_deep_field, 76),
+        Case(writes.edit_of_similar_items, 370),
+        Case(writes.status_of_similar_items, 370),
+        Case(writes.apply_of_similar_items, 370),
+        Case(writes.edit_of_tiny_items, 3_000),
+        Case(writes.edit_of_tiny_pydantic_items, 2_000),
+        Case(writes.edit_beside_a_deep_note, 75_000, PeakMemory),
+        Case(writes.edit_of_a_sorted_map, 13_000),
+        Case(writes.json_patch_of_each_item, 330),
         Case(jobs.delete_of_one_listed, 1_000),
         Case(jobs.delete_of_all_listed, 100),
         Case(jobs.list_patch_of_one_listed, 1_000),

@@ -9,9 +9,8 @@ from typing import Any
 lazy import pydantic_core
 
 from informer._codec.json_equality import canonical_json
-from informer._core.problems import Path
 from informer._models.duration import Duration
-from informer._models.list_items import pair_items, scalars
+from informer._models.list_items import Scalar, pair_items, scalars
 
 type Write = Callable[[Any], Any]
 """Serializes a value as if it were at a certain position of an instance."""
@@ -88,7 +87,7 @@ def _keeps_the_order(items: Sequence[Any], written: list[Any], write: Write) -> 
     return False
 
 
-def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[frozenset[tuple[Path, object]]]]:
+def _without_rewritten_fields(one: list[Any], other: list[Any]) -> list[list[frozenset[Scalar]]]:
     """Return the scalars of each item of two lists, but only at the paths that have the same values in both, in any order.
 
     A number that JSON mode has raised by one would otherwise pair an item with its neighbour.

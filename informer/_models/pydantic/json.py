@@ -21,8 +21,9 @@ from typing import Any, NamedTuple
 
 from attrs import frozen
 
+from informer._models import work
 from informer._models.duration import Duration
-from informer._models.encoded import Dropped, EncodedDict, EncodedInstance
+from informer._models.encoded import PLAIN_SCALARS, Dropped, EncodedDict, EncodedInstance
 from informer._models.metadata import Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.item_order import Write, sources
@@ -134,6 +135,9 @@ class _Annotator:
 
     def annotate(self, value: Any, written: Any, write: Write | None) -> Any:
         """Return the annotated JSON of a value. `write` is None unless a custom serializer may reorder a list."""
+        if type(value) in PLAIN_SCALARS:
+            return written
+        work.spend(30)
         if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
             return self.annotate(value.root, written, write and partial(self._write, value, "root", None))
         match value, written:
@@ -190,6 +194,7 @@ class _Annotator:
         if cls not in classes:
             return written
 
+        work.spend(80 + 20 * len(classes[cls]))
         encoded = EncodedInstance(instance, written)
         nested = _Annotator(classes, self.exclude_none, self.is_read)
         for field in classes[cls]:

@@ -23,9 +23,10 @@ from attrs import define, field
 from informer._core.objects import KubeObject
 from informer._core.problems import Path, path_text
 from informer._core.resource import Resource, built_in_kind
+from informer._core.work_budget import OverBudgetError, WorkBudget
 from informer._degraded.validator import PrivateDecoder
 from informer._informers.shared_informer import runtime_of
-from informer._models import write_back
+from informer._models import work, write_back
 from informer._models.encoded import EncodedInstance, has_instances, instances_in
 from informer._models.overlay import Overlay
 from informer._models.position import Position, undeclared
@@ -102,16 +103,18 @@ class InstanceWriter:
     tracks_dicts: bool = False
     _guessed_keys: list[Path] = field(factory=list, init=False)
     _read_times: set[datetime] = field(factory=set, init=False)
+    _budget: WorkBudget = field(factory=lambda: WorkBudget(work.MAX_STEPS_OF_WRITE), init=False)
 
     def encode(self, body: Body) -> dict[str, Any]:
         """Return a deep copy of the body that has only JSON types.
 
         Raises:
             TypeError: A value has no JSON form, or is an instance that a patch does not take.
-            ValueError: The body contains itself, or writing it could lose or keep a field against the caller's intent.
+            ValueError: The body contains itself, takes too much work, or could lose or keep a field against the
+                caller's intent.
         """
         encoder = self._encoder(self._warn)
-        with _rejecting_cycles():
+        with self._limited():
             written = encoder.encode(body)
             if not encoder.classes:
                 return dict(written)
@@ -121,7 +124,7 @@ class InstanceWriter:
 
     def reject_read_classes(self, value: Any) -> None:
         """Raise TypeError if a value that replaces a stored one has an instance of a class in the resource's models."""
-        with _rejecting_cycles():
+        with self._limited():
             self._reject_read_classes({type(one.instance) for one in instances_in(self.snapshot(value))})
 
     def _reject_read_classes(self, classes: set[type]) -> None:
@@ -146,7 +149,8 @@ class InstanceWriter:
 
     def snapshot(self, instance: Any) -> Any:
         """Encode an instance that is only compared, and therefore causes neither warnings nor errors."""
-        return self._encoder(lambda *_: None, strict=False).encode(instance)
+        with self._limited():
+            return self._encoder(lambda *_: None, strict=False).encode(instance)
 
     def encode_edited(self, edited: Body, read: dict[str, Any] | None, obj: KubeObject) -> dict[str, Any]:
         """Return the whole object after an edit, with only JSON types.
@@ -155,11 +159,25 @@ class InstanceWriter:
         """
         guess_key = partial(self._guess_key, is_reconciled=self._is_reconciled(obj))
         stored = {} if read is None else obj.to_dict()
-        overlay = Overlay(read or {}, stored, guess_key)
-        with _rejecting_cycles():
-            result = overlay.result(self._encoder(self._warn).encode(edited))
+        with self._limited():
+            result = Overlay(read or {}, stored, guess_key).result(self._encoder(self._warn).encode(edited))
         self._complete_owner_references(result, obj)
         return result
+
+    @contextmanager
+    def _limited(self) -> Iterator[None]:
+        """Spend from the budget of this write, and raise ValueError if the work or the depth is too much."""
+        try:
+            with work.budget.set(self._budget):
+                yield
+                work.spend(0)  # a fallback may have caught the error
+        except RecursionError:
+            raise ValueError("the body to write contains a circular reference, or is nested too deeply") from None
+        except OverBudgetError:
+            raise ValueError(
+                f"this write to {self.resource} would block the event loop, because the object has too many values to"
+                " encode and compare. Call context.edit() without model=, or patch a dict of only the fields to set"
+            ) from None
 
     def _encoder(self, warn: Callable[[Path, str], None], *, strict: bool = True) -> JsonEncoder:
         controller_has_model = bool(self.reconciled and self.reconciled.reader)
@@ -430,14 +448,6 @@ class InstanceWriter:
             )
 
 
-@contextmanager
-def _rejecting_cycles() -> Iterator[None]:
-    try:
-        yield
-    except RecursionError:
-        raise ValueError("the body to write contains a circular reference, or is nested too deeply") from None
-
-
 def _remove_empty_conditions(status: Any) -> bool:
     """Take empty conditions out of a status instance, so that they erase nothing. Return whether they were a list."""
     if not isinstance(status, EncodedInstance) or status.get("conditions"):
@@ -454,6 +464,7 @@ def _note_sent_status(status: Any, reads: Sequence[Baseline]) -> None:
 
 def _reject_unsent_reversals(patch: InstancePatch, baseline: Baseline) -> None:
     """Raise if an instance has the old value of an edited field. It may be meant to undo the edit, or only be outdated."""
+    work.spend(3 * len(patch.passed_on) * len(baseline.edited))
     for path, value in patch.passed_on.items():
         if path != CONDITIONS and not isinstance(value, dict) and baseline.was_edited(path):
             raise ValueError(

@@ -5,7 +5,7 @@ import enum
 import json
 import math
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sized
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import date, datetime, timedelta
@@ -19,9 +19,10 @@ import msgspec
 
 from informer._client.http.transport import Transport
 from informer._core.problems import Path, path_text
+from informer._models import work
 from informer._models.classes import camel, empty_defaults, is_generated
 from informer._models.duration import Duration
-from informer._models.encoded import Dropped, EncodedDict, EncodedInstance
+from informer._models.encoded import PLAIN_SCALARS, Dropped, EncodedDict, EncodedInstance
 from informer._models.leaves import is_leaf, serializing
 from informer._models.metadata import Metadata
 from informer._models.pydantic import json as pydantic_json
@@ -95,16 +96,18 @@ class JsonEncoder:
             TypeError: A value has no JSON form. The message names its field.
         """
         # Most of a body is ASCII strings in plain dicts, so these cases come before the slower `match`.
-        if type(value) is str and value.isascii():
+        if type(value) in PLAIN_SCALARS and (type(value) is not str or value.isascii()):
             return value
         # Plain JSON takes one stack frame for each level, so that it can be as deep as any valid object.
         if type(value) is dict or type(value) is EncodedDict:
+            _spend_on_entries(value, path)
             fields = {}
             for key, field in value.items():
                 name = key if type(key) is str and key.isascii() else self._key(key, path)
                 fields[name] = self.encode(field, (*path, name))
             return EncodedDict(value, fields) if self.tracks_dicts else fields
         if type(value) is list:
+            _spend_on_entries(value, path)
             items = []
             for index, item in enumerate(value):
                 items.append(self.encode(item, (*path, index)))
@@ -112,9 +115,8 @@ class JsonEncoder:
         return self._encode_other(value, path)
 
     def _encode_other(self, value: Any, path: Path) -> Any:
+        work.spend(10)
         match value:
-            case None | bool():
-                return value
             case enum.Enum():
                 return self.encode(value.value, path)
             case str():
@@ -125,6 +127,8 @@ class JsonEncoder:
             case float():
                 return float(value) if math.isfinite(value) else self._reject(path, _NOT_FINITE)
             case EncodedInstance():
+                work.spend(130 + 10 * len(value))
+                _spend_on_entries(value, path)
                 self.classes.add(type(value.instance))
                 value.update({key: self.encode(field, (*path, key)) for key, field in value.items()})
                 return value
@@ -290,6 +294,11 @@ class JsonEncoder:
             raise _type_error(path, mistake)
 
 
+def _spend_on_entries(value: Sized, path: Path) -> None:
+    """Pay for the entries of a map or a list, each of which gets a copy of the path."""
+    work.spend(20 + len(value) * (60 + len(path)) // 30)
+
+
 def _client_object(value: Any) -> EncodedInstance:
     """Encode an instance of a generated client class, such as `V1Pod`. Those use None for a field that is not set."""
     cls = type(value)
@@ -309,7 +318,12 @@ def _as_iso_8601(value: timedelta) -> UnreadableByGo:
 
 def _convert_timedeltas(value: Any, convert: Callable[[timedelta], object]) -> Any:
     """Return an attribute's value with each plain timedelta converted to the format that its class can read back."""
+    if type(value) in PLAIN_SCALARS:
+        return value
+    work.spend(15)
     match value:
+        case list():
+            return [*map(_convert_timedeltas, value, repeat(convert))]
         case timedelta() if not isinstance(value, Duration):
             return convert(value)
         case Mapping():
@@ -322,8 +336,6 @@ def _convert_timedeltas(value: Any, convert: Callable[[timedelta], object]) -> A
             return {_convert_timedeltas(item, convert) for item in value}
         case tuple():  # it may be an item of a set, and must then stay hashable
             return tuple(_convert_timedeltas(item, convert) for item in value)
-        case list():
-            return [*map(_convert_timedeltas, value, repeat(convert))]
     return value
 
 
