@@ -61,7 +61,7 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     def from_source(source: str) -> Path:
         requirement, home = build(source, tmp_path_factory.mktemp(source)), tmp_path_factory.mktemp("venv")
         run(sys.executable, "-m", "venv", ".", cwd=home)
-        run(home / "bin/pip", "install", "-c", ROOT / "tests/constraints.txt", requirement, cwd=home)
+        run(home / "bin/pip", "install", "--no-compile", "-c", ROOT / "tests/constraints.txt", requirement, cwd=home)
         return home / "bin"
 
     return from_source
