@@ -163,7 +163,7 @@ async def _(names):
         assert evictions.evicted == ["shop/web-1"]
 
 
-@scenario("throttle/drain", "throttle/drain_0_12")
+@scenario("throttle/drain", "throttle/drain_0_12", "throttle/drain_0_13")
 async def _(names):
     from kubernetes.config import new_client_from_config
 
@@ -222,7 +222,7 @@ async def _(names):
     assert evict.mock_calls == [mock.call("node-1"), mock.call("node-2")]
 
 
-@scenario("examples/teardown")
+@scenario("examples/teardown", "examples/teardown_0_13")
 async def _(names):
     async with cluster() as (server, api):
         evictions = prepare(server, labels={POOL: "a"})
@@ -250,7 +250,7 @@ def drained(server):
     return condition["status"], condition["reason"]
 
 
-@scenario("examples/maintenance", "examples/maintenance_0_12")
+@scenario("examples/maintenance", "examples/maintenance_0_12", "examples/maintenance_0_13")
 async def _(names):
     async with cluster() as (server, api):
         evictions = prepare(server, labels={"pool": "blue"})
