@@ -31,6 +31,9 @@ USER_ENVIRONMENT = dict(os.environ)
 # server of theirs; those of `real` take their authority from a kubeconfig.
 os.environ.update(SSL_CERT_FILE=os.devnull, SSL_CERT_DIR=os.devnull)
 
+# By default, the garbage collector takes 7 % of the tests' time. A test that depends on a collection starts one itself.
+gc.set_threshold(50_000)
+
 # How long an example takes says more about the machine than about the code.
 hypothesis.settings.register_profile("explore", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.register_profile("repeatable", hypothesis.settings.get_profile("explore"), derandomize=True)
