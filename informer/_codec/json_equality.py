@@ -10,16 +10,33 @@ from typing import Any
 
 import msgspec
 
-_MAX_KEYS_FOR_MSGSPEC = 1000
-"""msgspec takes quadratic time to sort keys that are almost in order, as in a stored map to which one key was added."""
+_MAX_KEYS_FOR_MSGSPEC = 300
+"""msgspec takes quadratic time to sort keys that are almost in order, as in a stored map to which one key was added.
+
+Up to this many keys in one map, even that is faster than sorting them in Python.
+"""
 
 
 def canonical_json(value: Any) -> bytes:
     """Return JSON with sorted keys, so that equal values have equal bytes."""
     unsorted = msgspec.json.encode(value)
-    if unsorted.count(b'":') <= _MAX_KEYS_FOR_MSGSPEC:
+    if unsorted.count(b":") <= _MAX_KEYS_FOR_MSGSPEC or not _has_large_map(value):
         return msgspec.json.encode(value, order="deterministic")
     return msgspec.json.encode(json.loads(unsorted, object_pairs_hook=lambda fields: dict(sorted(fields))))
+
+
+def _has_large_map(value: Any) -> bool:
+    pending = [value]
+    for one in pending:  # the list grows meanwhile, so that no depth needs recursion
+        if type(one) is str:  # the most common case
+            continue
+        if isinstance(one, dict):
+            if len(one) > _MAX_KEYS_FOR_MSGSPEC:
+                return True
+            pending += one.values()
+        elif isinstance(one, (list, tuple)):
+            pending += one
+    return False
 
 
 def same_json(one: Any, other: Any) -> bool:

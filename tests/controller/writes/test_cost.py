@@ -1,5 +1,6 @@
 """A write's work grows no faster than the stored object, and a budget ends the rest."""
 
+import json
 from contextlib import nullcontext
 from unittest import mock
 
@@ -38,13 +39,26 @@ async def test_deep_undeclared_value_is_not_indexed():
     assert await cost(jobs.edit_beside_a_deep_note, 10_000, PeakMemory()) < 5
 
 
-def test_large_map_is_not_sorted_by_msgspec():
+@pytest.mark.parametrize("place", [lambda large: large, lambda large: {"spec": [(1, large)]}], ids=["top", "nested"])
+def test_large_map_is_not_sorted_by_msgspec(place):
     """When a map has too many keys for msgspec's sort, its canonical JSON should be the same without that sort."""
-    value = {f"k{n:04}": [{"é": 1e16, "b": -0.0, "a": 2**70}] for n in range(1000)} | {"a": '"\n'}
+    value = place({f"k{n:04}": [{"é": 1e16, "b": -0.0, "a": 2**70}] for n in range(1000)} | {"a": '"\n'})
     expected = msgspec.json.encode(value, order="deterministic")
     with mock.patch.object(msgspec.json, "encode", wraps=msgspec.json.encode) as encode:
         assert canonical_json(value) == expected
     assert not any(call.kwargs for call in encode.call_args_list)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [[{"name": "a", "id": n} for n in range(1000)], {"dashboard.json": json.dumps([{"id": 1}] * 2000)}],
+    ids=["small maps", "JSON in a string"],
+)
+def test_large_value_without_a_large_map_is_not_decoded_again(value):
+    """When a value has many keys but no large map, it should leave the sorting to msgspec, which is much faster."""
+    with mock.patch.object(json, "loads", wraps=json.loads) as loads:
+        assert canonical_json(value) == msgspec.json.encode(value, order="deterministic")
+    assert not loads.called
 
 
 @each_library
