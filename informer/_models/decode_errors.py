@@ -29,7 +29,7 @@ type Decode = Callable[[bytes], object]
 _OUR_PACKAGE = __name__.partition(".")[0]
 _MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason
 _FIRST_PYDANTIC_ERRORS = 10_000  # one problem can stand for the errors of all the branches of a union
-_MAX_PYDANTIC_ERRORS = 1_000_000  # listing them takes 400 MB
+MAX_PYDANTIC_ERRORS = 1_000_000  # listing them takes 400 MB
 TOO_MANY_ERRORS_TYPE = "too_many_errors"
 _TOO_MANY_ERRORS = "pydantic has found more than 1,000,000 errors, which are too many to locate"
 _MISSING = "required and missing"
@@ -317,13 +317,16 @@ def _from_pydantic(error: Exception, values: fields.Values) -> list[Problem]:
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 
-def pydantic_errors(error: Any, *, complete: bool = False) -> list[Any]:
-    """Return the entries of a `ValidationError`. Of very many, return only the first, without `input`, unless `complete`."""
+def pydantic_errors(error: Any, *, all_up_to: int = 0) -> list[Any]:
+    """Return the entries of a `ValidationError`.
+
+    Of very many, only the first are returned, without `input`, unless there are at most `all_up_to`.
+    """
     if not type(error).__module__.startswith("pydantic_core"):
         return [*error.errors()]
-    if error.error_count() > _MAX_PYDANTIC_ERRORS:
+    if error.error_count() > MAX_PYDANTIC_ERRORS:
         return [{"type": TOO_MANY_ERRORS_TYPE, "loc": (), "msg": _TOO_MANY_ERRORS, "input": None}]
-    if not complete and error.error_count() > _FIRST_PYDANTIC_ERRORS:
+    if error.error_count() > max(_FIRST_PYDANTIC_ERRORS, all_up_to):
         with suppress(ValueError):  # the context of a custom error may have no JSON form
             return _first_pydantic_errors(error)
     return [*error.errors(include_url=False)]

@@ -167,6 +167,46 @@ def test_first_of_very_many_errors_give_the_same_problems(hint, limit, value, as
     assert len(decode_errors.pydantic_errors(caught.value)) == 200
 
 
+@pytest.mark.parametrize("hint", [Duration, Quantity, Duration | None])
+@pytest.mark.parametrize("valid", [0, 20_000])
+def test_pydantic_gets_only_the_start_of_a_huge_invalid_list(hint, valid):
+    """When a huge list has very many invalid durations or quantities, it should report the first 100 without letting
+    pydantic reject them all.
+    """
+    with spying(decode_errors, "pydantic_errors") as spy:
+        found = problems("pydantic", list[hint], ["1m"] * valid + ["a:"] * 100_000)
+    assert [problem.path for problem in found] == [*(("it", valid + n) for n in range(100)), ()]
+    assert sum(call.args[0].error_count() for call in spy.mock_calls) < 11_000
+
+
+@pytest.mark.parametrize("tolerance", ["omit", "union", "list in a union", "item validator", "list validator", "null"])
+def test_huge_list_that_the_class_accepts_stays_whole(tolerance):
+    """When a class accepts the items of a huge list although they are not durations, it should read the whole list."""
+    pydantic = pytest.importorskip("pydantic")
+    hint, item, length = {
+        "omit": (list[pydantic.OnErrorOmit[Duration]], "a:", 1),
+        "union": (list[Duration | int], 1234, 70_001),
+        "list in a union": (list[Duration] | list[str], "a:", 70_001),
+        "item validator": (list[Annotated[Duration, pydantic.BeforeValidator(lambda _: "1s")]], "a:", 70_001),
+        "list validator": (Annotated[list[Duration], pydantic.BeforeValidator(lambda it: it[-1:])], "a:", 1),
+        "null": (list[Duration | None], None, 70_001),
+    }[tolerance]
+    value, found = validator("pydantic", hint)(holding([*[item] * 70_000, "1s"]))
+    assert (found, len(value.it), str(value.it[-1])) == ([], length, "1s")
+
+
+@pytest.mark.usefixtures("few_errors_are_listed")
+def test_too_many_errors_beside_a_forbidden_key_are_built_once(monkeypatch):
+    """When a union's class has a forbidden key beside too many errors to list, it should report the first errors after
+    one validation.
+    """
+    spec = pytest.importorskip("pydantic").create_model("Spec", __config__={"extra": "forbid"}, sizes=list[Duration])
+    monkeypatch.setattr("informer._models.pydantic.models._MAX_ERRORS_WITH_UNKNOWN_FIELDS", 500)
+    with spying(decode_errors, "pydantic_errors") as spy:
+        found = problems("pydantic", spec | str, {"sizes": [1] * 1000, "unknown": 1})
+    assert (found[99].path, spy.call_count) == (("it", "sizes", 99), 1)
+
+
 @pytest.mark.usefixtures("few_errors_are_listed")
 def test_very_many_unknown_fields_are_ignored():
     """When a class forbids unknown fields and an object has very many, it should remove them all and accept the object."""
@@ -333,7 +373,7 @@ def test_pydantic_keeps_no_exception_for_an_invalid_duration():
 @pytest.mark.parametrize("as_model", [True, False])
 def test_too_many_errors_of_pydantic_are_not_listed(as_model, monkeypatch):
     """When pydantic reports more errors than fit into memory, it should report one problem that says so."""
-    monkeypatch.setattr(decode_errors, "_MAX_PYDANTIC_ERRORS", 10)
+    monkeypatch.setattr(decode_errors, "MAX_PYDANTIC_ERRORS", 10)
     validate = validator("pydantic", list[str]) if as_model else Validator([], pydantic_decoder(list[str]))
     (problem,) = validate(holding([1] * 11))[1]
     assert problem.reason.startswith("pydantic has found more than")
@@ -342,7 +382,7 @@ def test_too_many_errors_of_pydantic_are_not_listed(as_model, monkeypatch):
 
 def test_too_many_errors_of_strict_mode_do_not_allow_coercion(monkeypatch):
     """When only strict mode rejects the values, with too many errors to list, it should not accept them coerced."""
-    monkeypatch.setattr(decode_errors, "_MAX_PYDANTIC_ERRORS", 10)
+    monkeypatch.setattr(decode_errors, "MAX_PYDANTIC_ERRORS", 10)
     (problem,) = problems("pydantic", list[int], ["1"] * 11)
     assert problem.reason.startswith("pydantic has found more than")
 

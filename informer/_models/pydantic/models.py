@@ -27,6 +27,7 @@ from informer._core.work_budget import OverBudgetError
 from informer._models import decode_errors, work
 from informer._models.classes import camel
 from informer._models.expected import LazyProblem, object_problem
+from informer._models.pydantic import long_lists
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.attempts import STEPS_PER_ERROR, count_values
 from informer._models.pydantic.declarations import refuse_unenforced
@@ -43,6 +44,7 @@ _MAX_ERRORS = 30 * MAX_PROBLEMS  # one problem can stand for the errors of all t
 _MAX_BYTES_FOR_MORE_ERRORS = 100_000  # asking strict mode about an invalid object doubles its cost
 _BYTES_FOR_TRIALS = 6_000_000  # a trial validates the whole object again
 _STEPS_TO_REJECT = 300
+_MAX_ERRORS_WITH_UNKNOWN_FIELDS = 200_000  # they are all listed, and then built a second time
 _UNKNOWN_FIELD_ERRORS = {"extra_forbidden", "unexpected_keyword_argument"}  # of a model, and of a dataclass
 
 
@@ -108,6 +110,18 @@ class PydanticShape(Shape):
         return Outline(frozenset(keys), frozenset(required_keys), tags)
 
     def read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
+        if (
+            len(raw) > long_lists.MIN_OBJECT_BYTES
+            and (short := bytes(long_lists.shortened(self.root, Raw(raw)))) != raw
+        ):
+            found: list[LazyProblem] = []
+            self._read(short, path, found)
+            if len(found) > MAX_PROBLEMS:  # otherwise the class tolerates those items, as `OnErrorOmit` does
+                problems += found
+                return None
+        return self._read(raw, path, problems)
+
+    def _read(self, raw: bytes, path: Path, problems: list[LazyProblem]) -> Any:
         try:
             rejection = None
             is_cheap = len(raw) <= self._max_cheap_values or count_values(raw) <= self._max_cheap_values
@@ -138,10 +152,11 @@ class PydanticShape(Shape):
         """
         normalizer = Normalizer(self._precheck, self.is_recursive)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
+        all_up_to = _MAX_ERRORS_WITH_UNKNOWN_FIELDS if normalizer.has_forbidden_keys else 0
         if rejection is not None and normalized == raw:
-            value, errors = None, decode_errors.pydantic_errors(rejection, complete=normalizer.has_forbidden_keys)
+            value, errors = None, decode_errors.pydantic_errors(rejection, all_up_to=all_up_to)
         else:
-            value, errors = self._validate(normalized, complete=normalizer.has_forbidden_keys)
+            value, errors = self._validate(normalized, all_up_to=all_up_to)
 
         # The remaining unknown keys are removed only once pydantic has rejected them. A validator may rename them first,
         # and a union may use them to choose its class.
@@ -194,7 +209,7 @@ class PydanticShape(Shape):
         self, errors: list[ErrorDetails], normalized: bytes, suspects: Mapping[Path, object]
     ) -> list[ErrorDetails]:
         """Add an error for each suspect that strict mode rejects. The others were converted by the class's own code."""
-        _, strict_errors = self._validate(normalized, strict=True, complete=True)
+        _, strict_errors = self._validate(normalized, strict=True, all_up_to=decode_errors.MAX_PYDANTIC_ERRORS)
         if strict_errors and strict_errors[0]["type"] == decode_errors.TOO_MANY_ERRORS_TYPE:
             return errors or strict_errors  # any suspect may be among them
         strict_errors = strict_errors[:MAX_SUSPECTS]
@@ -205,12 +220,12 @@ class PydanticShape(Shape):
         return sorted([*errors, *added], key=lambda error: order.get(error["loc"], len(order)))
 
     def _validate(
-        self, raw: bytes, *, strict: bool | None = None, complete: bool = False
+        self, raw: bytes, *, strict: bool | None = None, all_up_to: int = 0
     ) -> tuple[Any, list[ErrorDetails]]:
         try:
             return self._validate_json(raw, strict=strict), []
         except ValueError as error:  # pydantic wraps each ValueError in its own
-            return None, decode_errors.pydantic_errors(error, complete=complete)
+            return None, decode_errors.pydantic_errors(error, all_up_to=all_up_to)
 
 
 def _find(field: PydanticField, found: Mapping[str, Raw]) -> bytes | None:

@@ -20,6 +20,7 @@ from uuid import UUID
 
 from attrs import Factory, define
 
+from informer._models import leaves
 from informer._models.expected import LIST, OBJECT, Expected, any_of, of_hint
 from informer._models.limits import Declared, in_core_schema
 from informer._models.pydantic import declarations, times
@@ -77,6 +78,7 @@ class Node:
         forbids_unknown: The class has `extra="forbid"`.
         may_use_unknown: A union or the user's code, here or at an enclosing position, gets the undeclared keys.
         uncoerced_types: The JSON types that pydantic accepts without coercion. Empty if no value needs to be checked.
+        leaf: The type of ours, such as `Duration`, if the value can have no other.
         time_rule: Which strings are valid times, if the value is a `date` or a `datetime`.
         key_time_rule: The same for the keys of a map.
         variants: The node of each class of a union, if one of them has a stricter rule for a time than this node.
@@ -105,6 +107,7 @@ class Node:
     forbids_unknown: bool = False
     may_use_unknown: bool = False
     uncoerced_types: tuple[type, ...] = ()
+    leaf: leaves.LeafType | None = None
     time_rule: times.TimeRule | None = None
     key_time_rule: times.TimeRule | None = None
     variants: Sequence[Node] = ()
@@ -196,6 +199,7 @@ class NodeTree:
         node.expected = any_of(map(_expected, schemas))
         node.literals = tuple(value for schema in schemas for value in schema.get("expected", ()))
         if not node.allows_coercion:
+            node.leaf = leaves.find(_own_type(schemas[0])) if len(schemas) == 1 else None
             node.time_rule = times.rule_for(schemas)
             node.key_time_rule = self._key_time_rule(branches)
             node.is_timedelta = "timedelta" in kinds
