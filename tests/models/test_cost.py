@@ -4,7 +4,7 @@ import gc
 import json
 import logging
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass
 from datetime import date, datetime
@@ -193,6 +193,18 @@ def test_huge_list_that_the_class_accepts_stays_whole(tolerance):
     }[tolerance]
     value, found = validator("pydantic", hint)(holding([*[item] * 70_000, "1s"]))
     assert (found, len(value.it), str(value.it[-1])) == ([], length, "1s")
+
+
+@pytest.mark.parametrize("tolerance", ["null", "omit", "lazy"])
+def test_validator_never_sees_a_part_of_an_accepted_list(tolerance):
+    """When a class accepts items that are not durations, another field's validator should run once, on the whole list."""
+    pydantic = pytest.importorskip("pydantic")
+    hint = {"null": list[Duration | None], "omit": list[pydantic.OnErrorOmit[Duration]], "lazy": Iterable[Duration]}
+    seen = []
+    note = pydantic.AfterValidator(lambda _, info: seen.append(info.data["delays"]))
+    spec = pydantic.create_model("Spec", delays=hint[tolerance], step=Annotated[int, note])
+    assert problems("pydantic", spec, {"delays": [*[None] * 70_000, "1s"], "step": 1}) == []
+    assert len(seen) == 1
 
 
 @pytest.mark.usefixtures("few_errors_are_listed")

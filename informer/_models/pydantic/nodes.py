@@ -74,6 +74,7 @@ class Node:
         nullable: Null is a valid value.
         allows_coercion: The class asks for conversions, with `strict=False` or a validator that gets the JSON value.
         has_validator: A validator of the user's gets the value.
+        tolerates_errors: An invalid value does not fail the object, as with `OnErrorOmit` or a lazy `Iterable`.
         is_timedelta: pydantic parses the value as an ISO 8601 duration.
         forbids_unknown: The class has `extra="forbid"`.
         may_use_unknown: A union or the user's code, here or at an enclosing position, gets the undeclared keys.
@@ -103,6 +104,7 @@ class Node:
     nullable: bool = False
     allows_coercion: bool = False
     has_validator: bool = False
+    tolerates_errors: bool = False
     is_timedelta: bool = False
     forbids_unknown: bool = False
     may_use_unknown: bool = False
@@ -347,6 +349,8 @@ def _note_schema(node: Node, schema: Schema, config: Mapping[str, Any]) -> None:
     # None is the default, which asks for nothing. pydantic itself sets False on a union with a discriminator.
     if schema.get("strict", config.get("strict")) is False and kind != "tagged-union":
         node.allows_coercion = True
+    if kind == "generator" or schema.get("on_error", "raise") != "raise":
+        node.tolerates_errors = True
 
     if kind in {"nullable", "none", "any", _BY_POSITION["type"]}:
         node.nullable = True
