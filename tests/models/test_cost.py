@@ -207,6 +207,13 @@ def test_validator_never_sees_a_part_of_an_accepted_list(tolerance):
     assert len(seen) == 1
 
 
+def test_key_that_is_not_utf8_is_located_in_a_large_object():
+    """When a large pydantic class has a key that is not UTF-8, the problem should name the field of that class."""
+    raw = b'{"it":{"\xff":1,"delays":[%b"1s"]}}' % (b'"1s",' * 70_000)
+    validate = validator("attrs", make("pydantic", delays=(list[Duration], REQUIRED)))
+    assert [problem.path for problem in validate(KubeObject(raw, "a", "shop"))[1]] == [("it",)]
+
+
 @pytest.mark.usefixtures("few_errors_are_listed")
 def test_too_many_errors_beside_a_forbidden_key_are_built_once(monkeypatch):
     """When a union's class has a forbidden key beside too many errors to list, it should report the first errors after

@@ -28,7 +28,10 @@ def shortened(node: Node, raw: Raw) -> Raw:
         return raw
     first_byte = bytes(memoryview(raw)[:1])
     if first_byte == b"{" and node.fields:
-        fields = split_object(raw)
+        try:
+            fields = split_object(raw)
+        except ValueError:  # a key is not UTF-8, which the caller reports
+            return raw
         new_fields = {key: shortened(node.fields[key], fields[key]) for key in fields if key in node.fields}
         return raw if new_fields.items() <= fields.items() else Raw(msgspec.json.encode(fields | new_fields))
     if first_byte == b"[" and node.item and node.item.leaf:
