@@ -1,7 +1,7 @@
 """Shorten the huge lists of invalid durations or quantities in an object, because pydantic cannot stop after 101 errors.
 
 pydantic takes 3 µs to build and list the error for one such item, which adds up to a second for 1.5 MB. Only a sample
-of the items is parsed here, so a valid list pays almost nothing.
+of the items is parsed here, so a valid list pays almost nothing. A list that evades the sample costs that second.
 """
 
 from itertools import islice
