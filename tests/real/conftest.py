@@ -21,6 +21,23 @@ from informer._cache.backoff import RetryDelays
 from tests.clients import CLIENTS
 from tests.real.clusters import NONE_NAMED, Cluster, cluster_of, kubeconfigs
 
+SLOWEST_FILES = {
+    f"test_{name}_real.py"
+    for name in (
+        *(
+            "upgrade",
+            "other_reconciles",
+            "races",
+            "generated_models",
+            "drain_beside_kubectl",
+            "maintenance",
+            "operator",
+        ),
+        *("resilience", "unreadable", "eviction_alert", "two_clusters", "second_client", "waits", "tenants"),
+    )
+}
+"""These take minutes, so they run first. Otherwise one process would still be at them while the others are idle."""
+
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "one_client: runs once, because the choice of client does not matter to it")
@@ -42,6 +59,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if here in item.path.parents:
             item.add_marker(pytest.mark.real)
+    items.sort(key=lambda item: item.path.name not in SLOWEST_FILES)
 
 
 @functools.cache
