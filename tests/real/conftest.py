@@ -22,19 +22,20 @@ from tests.clients import CLIENTS
 from tests.real.clusters import NONE_NAMED, Cluster, cluster_of, kubeconfigs
 
 SLOWEST_FILES = {
-    f"test_{name}_real.py"
-    for name in (
-        *(
-            "upgrade",
-            "other_reconciles",
-            "races",
-            "generated_models",
-            "drain_beside_kubectl",
-            "maintenance",
-            "operator",
-        ),
-        *("resilience", "unreadable", "eviction_alert", "two_clusters", "second_client", "waits", "tenants"),
-    )
+    "test_drain_beside_kubectl_real.py",
+    "test_eviction_alert_real.py",
+    "test_generated_models_real.py",
+    "test_maintenance_real.py",
+    "test_operator_real.py",
+    "test_other_reconciles_real.py",
+    "test_races_real.py",
+    "test_resilience_real.py",
+    "test_second_client_real.py",
+    "test_tenants_real.py",
+    "test_two_clusters_real.py",
+    "test_unreadable_real.py",
+    "test_upgrade_real.py",
+    "test_waits_real.py",
 }
 """These take minutes, so they run first. Otherwise one process would still be at them while the others are idle."""
 

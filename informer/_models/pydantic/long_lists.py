@@ -1,7 +1,8 @@
 """Shorten the huge lists of invalid durations or quantities in an object, because pydantic cannot stop after 101 errors.
 
-pydantic takes 3 µs to build and list the error for one such item, which adds up to a second for 1.5 MB. Only a sample
-of the items is parsed here, so a valid list pays almost nothing. A list that evades the sample costs that second.
+pydantic takes 3 µs to build and list the error for one such item, which adds up to 1 to 3 s for 1.5 MB. Only a sample
+of the items is parsed here, so a valid list pays almost nothing. A list stays whole if the sample misses its invalid
+items, or if it lies inside another list or a map.
 """
 
 from itertools import islice
@@ -11,6 +12,7 @@ from msgspec import Raw
 
 from informer._core.problems import MAX_PROBLEMS
 from informer._models.fast_path import RAW_NULL
+from informer._models.leaves import LeafType
 from informer._models.pydantic.nodes import Node
 from informer._models.shapes import split_array, split_object
 
@@ -21,8 +23,10 @@ _SAMPLE_STEP = 100
 
 
 def shortened(node: Node, raw: Raw) -> Raw:
-    """Return a value in which each such list ends once it has more invalid items than are reported."""
-    if len(raw) < _MIN_LIST_BYTES or node.may_use_unknown:  # a union or the user's code must get the whole value
+    """Return a value in which each list of durations or quantities ends after its sample's 101st invalid item."""
+    if len(raw) < _MIN_LIST_BYTES:
+        return raw
+    if node.may_use_unknown:  # a union or the user's code gets this value, and must get all of it
         return raw
     if any(part.tolerates_errors for part in node.with_item()):
         return raw
@@ -35,14 +39,13 @@ def shortened(node: Node, raw: Raw) -> Raw:
         new_fields = {key: shortened(node.fields[key], fields[key]) for key in fields if key in node.fields}
         return raw if new_fields.items() <= fields.items() else Raw(msgspec.json.encode(fields | new_fields))
     if first_byte == b"[" and node.item and node.item.leaf:
-        return _shortened_list(node.item, raw)
+        return _shortened_list(raw, node.item.leaf, allows_null=node.item.nullable)
     return raw
 
 
-def _shortened_list(item: Node, raw: Raw) -> Raw:
-    assert item.leaf
+def _shortened_list(raw: Raw, leaf: LeafType, *, allows_null: bool) -> Raw:
     items = split_array(raw)
-    sample = (n for n in range(0, len(items), _SAMPLE_STEP) if not (item.nullable and items[n] == RAW_NULL))
-    invalid = (n for n in sample if item.leaf.read(bytes(items[n]))[1])
+    sample = (n for n in range(0, len(items), _SAMPLE_STEP) if not (allows_null and items[n] == RAW_NULL))
+    invalid = (n for n in sample if leaf.read(bytes(items[n]))[1])
     last = next(islice(invalid, MAX_PROBLEMS, None), None)
     return raw if last is None else Raw(msgspec.json.encode(items[: last + 1]))

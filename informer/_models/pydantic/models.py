@@ -116,7 +116,7 @@ class PydanticShape(Shape):
         ):
             found: list[LazyProblem] = []
             self._read(short, path, found)
-            if len(found) > MAX_PROBLEMS:  # otherwise the class tolerates those items, as `OnErrorOmit` does
+            if len(found) > MAX_PROBLEMS:  # with fewer, only the whole object shows which problems it has
                 problems += found
                 return None
         return self._read(raw, path, problems)
