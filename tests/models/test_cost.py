@@ -227,6 +227,18 @@ def test_too_many_errors_beside_a_forbidden_key_are_built_once(monkeypatch):
 
 
 @pytest.mark.usefixtures("few_errors_are_listed")
+@pytest.mark.parametrize(("extra", "paths"), [("forbid", [("it", 300, "rare")]), ("ignore", [])])
+def test_unknown_key_after_too_many_errors_is_refused_unless_ignored(extra, paths, monkeypatch):
+    """When a union's class first meets an unknown key after too many errors to list, it should quarantine the object
+    only if the class forbids unknown keys.
+    """
+    item = pytest.importorskip("pydantic").create_model("Item", __config__={"extra": extra}, size=(int, 0))
+    monkeypatch.setattr("informer._models.pydantic.models._MAX_ERRORS_WITH_UNKNOWN_FIELDS", 500)
+    found = problems("pydantic", list[item | int], [*[{"common": 1}] * 300, {"rare": 1}])
+    assert [problem.path for problem in found] == paths
+
+
+@pytest.mark.usefixtures("few_errors_are_listed")
 def test_very_many_unknown_fields_are_ignored():
     """When a class forbids unknown fields and an object has very many, it should remove them all and accept the object."""
     item = pytest.importorskip("pydantic").create_model("Item", __config__={"extra": "forbid"}, size=(int, 0))
