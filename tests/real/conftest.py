@@ -24,7 +24,6 @@ from tests.real.clusters import NONE_NAMED, Cluster, cluster_of, kubeconfigs
 SLOWEST_FILES = {
     "test_drain_beside_kubectl_real.py",
     "test_eviction_alert_real.py",
-    "test_generated_models_real.py",
     "test_maintenance_real.py",
     "test_operator_real.py",
     "test_other_reconciles_real.py",

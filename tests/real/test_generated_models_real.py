@@ -186,8 +186,9 @@ async def read_change_write(cluster: Cluster, resource: Resource, model: type, n
     return sum(found)
 
 
+@pytest.mark.parametrize("kind", KINDS)
 async def test_generated_classes_read_and_write_objects_without_loss(
-    crd: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    crd: Cluster, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When Python model classes are generated from a CRD's schema, every valid object should decode into them. Writing
     an edited instance back should change only the edited fields.
@@ -195,16 +196,15 @@ async def test_generated_classes_read_and_write_objects_without_loss(
     modules = changes = 0
     for number, published_crd in enumerate(published()):
         resource, schema = await installed(crd, published_crd)
-        for n, kind in enumerate(KINDS):
-            print(resource.plural, kind)
-            rng, namespace = random.Random(f"{resource.plural} {kind}"), f"kind-{n}"
-            model = generated(schema, kind, tmp_path / f"generated_{number}_{n}.py", monkeypatch)
-            for name in range(OBJECTS):
-                head = {"apiVersion": resource.api_version, "kind": resource.kind}
-                metadata = {"name": f"o{name}", "namespace": namespace}
-                await crd.create(resource, value_of(schema, rng) | head | {"metadata": metadata})
-            changes += await read_change_write(crd, resource, model, namespace)
-            modules += 1
+        print(resource.plural)
+        rng, namespace = random.Random(f"{resource.plural} {kind}"), await crd.namespace()
+        model = generated(schema, kind, tmp_path / f"generated_{number}_{KINDS.index(kind)}.py", monkeypatch)
+        for name in range(OBJECTS):
+            head = {"apiVersion": resource.api_version, "kind": resource.kind}
+            metadata = {"name": f"o{name}", "namespace": namespace}
+            await crd.create(resource, value_of(schema, rng) | head | {"metadata": metadata})
+        changes += await read_change_write(crd, resource, model, namespace)
+        modules += 1
     print(f"{modules} modules, {changes} changes")
-    assert modules >= 40
+    assert modules * len(KINDS) >= 40
     assert changes > 3 * modules
