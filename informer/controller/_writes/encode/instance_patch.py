@@ -7,7 +7,7 @@ from informer._codec.json_equality import same_json
 from informer._core.objects import KubeObject
 from informer._core.problems import Path
 from informer.controller._writes.conditions import CONDITIONS
-from informer.controller._writes.noop.merge_patch import value_at, with_value
+from informer.controller._writes.noop.merge_patch import value_at, with_value, with_values
 from informer.controller._writes.states.baseline import Baseline
 
 
@@ -48,14 +48,13 @@ class InstancePatch(InstanceBody):
         """Return the patch without the passed-on fields that another client has changed in a newer state."""
         patch: dict[str, Any] = self
         stored = state.to_dict() if self.passed_on or self.has_empty_conditions else {}
-        for path, value in self.passed_on.items():
-            newer = value_at(stored, path)
-            if not same_json(newer, value) and not self._is_own_value(path, newer):
-                patch = with_value(patch, path, None)
+        changed = [path for path, value in self.passed_on.items() if not same_json(value_at(stored, path), value)]
+        if changed and self._baseline is not None:
+            # This reconcile may have written the newer value, in a call that was in flight when the patch was encoded.
+            own = self._baseline.state.to_dict()
+            changed = [path for path in changed if not same_json(value_at(own, path), value_at(stored, path))]
+        if changed:
+            patch = with_values(patch, dict.fromkeys(changed))
         if self.has_empty_conditions and value_at(stored, CONDITIONS) is None:
             patch = with_value(patch, CONDITIONS, [])  # the schema or the model may require the field
         return patch
-
-    def _is_own_value(self, path: Path, value: Any) -> bool:
-        """Return whether this reconcile wrote a value, in a call that was in flight when the patch was encoded."""
-        return self._baseline is not None and same_json(value_at(self._baseline.state.to_dict(), path), value)

@@ -102,12 +102,21 @@ def value_at(value: Any, path: Path) -> Any:
 
 def with_value(fields: Any, path: Path, value: Any) -> dict[str, Any]:
     """Return a copy of nested maps that has a value at a path. None removes the field."""
-    copy = dict(fields) if isinstance(fields, dict) else {}
-    name = path[0]
-    if len(path) == 1 and value is None:
-        copy.pop(name, None)
-    elif len(path) == 1:
-        copy[name] = value
-    elif value is not None or name in copy:
-        copy[name] = with_value(copy.get(name), path[1:], value)
+    return with_values(fields, {path: value})
+
+
+def with_values(fields: Any, values: Mapping[Path, Any]) -> dict[str, Any]:
+    """Return a copy of nested maps that has a value at each path, copying each map only once. None removes a field."""
+    copy: dict[Any, Any] = dict(fields) if isinstance(fields, dict) else {}
+    nested: dict[str | int, dict[Path, Any]] = {}
+    for path, value in values.items():
+        if len(path) > 1:
+            nested.setdefault(path[0], {})[path[1:]] = value
+        elif value is None:
+            copy.pop(path[0], None)
+        else:
+            copy[path[0]] = value
+    for name, inner in nested.items():
+        if name in copy or any(value is not None for value in inner.values()):
+            copy[name] = with_values(copy.get(name), inner)
     return copy

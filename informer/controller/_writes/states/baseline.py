@@ -19,7 +19,7 @@ from informer._core.objects import KubeObject
 from informer._core.problems import Path
 from informer._core.resource import Resource
 from informer._core.versions import is_older
-from informer.controller._writes.noop.merge_patch import leaves, value_at, with_value
+from informer.controller._writes.noop.merge_patch import leaves, value_at, with_values
 from informer.controller._writes.send.results import object_id
 
 _MAX_PER_OBJECT = 16
@@ -160,13 +160,15 @@ def _status_of(instance: Any) -> Any:
 
 def _with_write(content: dict[str, Any], fields: Mapping[str, Any], result: Mapping[str, Any]) -> dict[str, Any]:
     """Copy the written fields from the result of a write, where they are as the server has defaulted or pruned them."""
+    written: dict[Path, Any] = {}
     for path, value in leaves(fields):
         known = value_at(content, path)
         if path in _SET_BY_SERVER or same_json(value, known):
             continue
         if value == {}:  # this creates a map, but any entries in the result are another client's
-            content = content if isinstance(known, dict) else with_value(content, path, {})
+            if not isinstance(known, dict):
+                written[path] = {}
             continue
         stored_path = ("data", *path[1:]) if path[0] == "stringData" else path  # as a Secret stores it
-        content = with_value(content, stored_path, value_at(result, stored_path))
-    return content
+        written[stored_path] = value_at(result, stored_path)
+    return with_values(content, written)
