@@ -4,7 +4,8 @@ The caller may have built the new list from any state that the reconcile has rea
 
 1. `at_risk` selects the replaced fields that may hold a list which the caller has read. Only a patch with such a field
    needs a resourceVersion precondition.
-2. `_changes_by_others` compares a list as it was read with the stored one, and subtracts this reconcile's own changes.
+2. `_with_own_changes` applies this reconcile's own changes to a list as it was read. Any remaining difference from the
+   stored list is another client's change.
 3. `require_nothing_undone` raises if the new list lacks an item that was added, or has one that was removed.
 
 Items are compared by value, so a changed item counts as one removal and one addition.
@@ -13,7 +14,7 @@ A JSON Patch may also discard one item by its index. `require_same_items` raises
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
@@ -33,9 +34,13 @@ type Replaced = Mapping[Path, Any]
 """The new value of each field that a patch replaces as a whole. None stands for a removed field."""
 type _Items = Counter[bytes]
 """The items of a list, as canonical JSON."""
+type _Field = tuple[str, bytes]
+"""The name of a field in a list item, and its value as canonical JSON."""
 
 _WITHOUT_CALLERS_LISTS = {("metadata", "labels"), ("metadata", "annotations"), ("metadata", "managedFields")}
 """The first two hold only strings. The server changes the third in every write, and an informer may strip it."""
+_COMPARISONS_PER_ITEM = 100
+"""How often `_among` may compare each sent item, on average. An item with a unique field needs only one comparison."""
 
 
 class ListConflictError(ApiError):
@@ -69,17 +74,23 @@ def require_nothing_undone(
             continue
         known = read.state.to_dict()
         own = reconcile.own_changes.since(resource, read.state)
-        for field, value in _shown_in(read.state, replaced).items():
-            for path in sorted({*_list_paths(known, field), *_list_paths(now, field)}):
-                added, removed = _changes_by_others(known, now, own, path)
-                wanted, present = _items(value, path[len(field) :]), _items(now, path)
-                if added & (present - wanted) or removed & (wanted - present):
-                    raise ListConflictError(
-                        f"another client has changed {path_text(path)} of {resource} {stored.key} since this reconcile"
-                        " read it, and the patch would undo that; context.edit() changes a list without such conflicts",
-                        status=409,
-                        reason="Conflict",
-                    )
+        new_lists = [
+            (path, _items(value, path[len(field) :]))
+            for field, value in _shown_in(read.state, replaced).items()
+            for path in sorted({*_list_paths(known, field), *_list_paths(now, field)})
+        ]
+        expected = _with_own_changes(known, now, own, (path for path, _ in new_lists))
+        for path, wanted in new_lists:
+            present = _items(now, path)
+            added = present - expected[path]
+            removed = expected[path] - present
+            if added & (present - wanted) or removed & (wanted - present):
+                raise ListConflictError(
+                    f"another client has changed {path_text(path)} of {resource} {stored.key} since this reconcile"
+                    " read it, and the patch would undo that; context.edit() changes a list without such conflicts",
+                    status=409,
+                    reason="Conflict",
+                )
 
 
 def items_read(reconcile: ReconcileWriter, resource: Resource, key: str, paths: Sequence[Path]) -> list[Path]:
@@ -127,33 +138,74 @@ def _may_differ_by_others(reconcile: ReconcileWriter, resource: Resource, read: 
     return True
 
 
-def _changes_by_others(known: Any, now: Any, own: list[OwnChange], path: Path) -> tuple[_Items, _Items]:
-    """Return the items that other clients have added to a list, and those that they have removed from it."""
-    expected = _items(known, path)  # the list as it would be if only this reconcile had written it
+def _with_own_changes(known: Any, now: Any, own: list[OwnChange], paths: Iterable[Path]) -> dict[Path, _Items]:
+    """Return the list at each path as it would be if only this reconcile had written it since it was read."""
+    expected = {path: _items(known, path) for path in paths}
     for change in own:
-        if not _writes(change.fields, path):
+        written = [path for path in expected if _writes(change.fields, path)]
+        if not written:
             continue
-        whole_base = change.whole_base
-        before = _items(whole_base.to_dict(), path) if whole_base else expected
-        after = _items(change.after.to_dict() if change.after else now, path)
-        added, removed = after - before, before - after
-        if not (whole_base and change.after and change.has_precondition):
-            # The difference may include another client's change, so count only what the attempt has asked for.
-            sent = _items(change.fields, path)
-            added, removed = _among(added, sent), removed - _among(removed, sent)
-        expected = expected - removed + added
-    present = _items(now, path)
-    return present - expected, expected - present
+        base = change.whole_base.to_dict() if change.whole_base else None
+        result = change.after.to_dict() if change.after else now
+        for path in written:
+            before = expected[path] if base is None else _items(base, path)
+            after = _items(result, path)
+            added, removed = after - before, before - after
+            if not (base and change.after and change.has_precondition):
+                # The difference may include another client's change, so count only what the attempt has asked for.
+                # In case of doubt, both an addition and a removal count as the other client's.
+                sent = _items(change.fields, path)
+                added = _among(added, sent, includes_doubtful=False)
+                removed -= _among(removed, sent, includes_doubtful=True)
+            expected[path] = expected[path] - removed + added
+    return expected
 
 
-def _among(items: _Items, sent: _Items) -> _Items:
-    """Return the stored items that correspond to a sent one. The server may have added defaults to them."""
-    unmatched = [decode_json(item) for item in sent.keys() - items.keys()]
+def _among(items: _Items, sent: _Items, *, includes_doubtful: bool) -> _Items:
+    """Return the stored items that correspond to a sent one. The server may have added defaults to them.
+
+    A stored item is compared only with the sent items whose rarest field it has. If a long list has no rare fields, that
+    is still quadratic, so the comparisons have a budget. The items that are undecided when it runs out are doubtful.
+    """
+    unmatched = {one: decode_json(one) for one in sent if one not in items}
+    index = _by_rarest_field(unmatched)
+    remaining_bytes = _COMPARISONS_PER_ITEM * sum(map(len, unmatched))
 
     def has_defaults(item: Any) -> bool:
-        return any(is_noop(item, one) for one in unmatched)
+        nonlocal remaining_bytes
+        for field in [*_fields_of(item), None]:
+            for candidate in index.get(field, ()):
+                remaining_bytes -= len(candidate)
+                if remaining_bytes < 0:
+                    return includes_doubtful
+                if is_noop(item, unmatched[candidate]):
+                    return True
+        return False
 
     return Counter({item: count for item, count in items.items() if item in sent or has_defaults(decode_json(item))})
+
+
+def _by_rarest_field(items: Mapping[bytes, Any]) -> dict[_Field | None, list[bytes]]:
+    """Index each map among the items by the field that the fewest others share, or by None if it has no field."""
+    fields = {encoded: _fields_of(item) for encoded, item in items.items() if isinstance(item, dict)}
+    counts = Counter(field for of_item in fields.values() for field in of_item)
+    index: dict[_Field | None, list[bytes]] = {}
+    for encoded, of_item in fields.items():
+        index.setdefault(min(of_item, key=counts.__getitem__, default=None), []).append(encoded)
+    return index
+
+
+def _fields_of(item: Any) -> list[_Field]:
+    """Return the distinct fields of an item and of its nested maps, which are still there after defaults were added."""
+    fields: set[_Field] = set()
+    maps = [item] if isinstance(item, dict) else []
+    while maps:
+        for name, value in maps.pop().items():
+            if isinstance(value, dict):
+                maps.append(value)
+            elif value is not None:
+                fields.add((name, canonical_json(value)))
+    return sorted(fields)
 
 
 # ---------------------------------------------------------------------- paths
