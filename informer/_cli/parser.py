@@ -172,8 +172,6 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         help="validate a field of each object. For example, duration:spec.timeout reports the objects whose "
         "spec.timeout is not a valid duration. Can be repeated. All types are listed below",
     )
-    # An abbreviation of --check, which --chunk-size would make ambiguous.
-    command.add_argument("--ch", dest="check", action="append", type=lambda text: [text], help=argparse.SUPPRESS)
     command.add_argument(
         "--allow",
         action=_Allow,
@@ -190,8 +188,6 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
     )
     scope = command.add_mutually_exclusive_group()
     scope.add_argument("-A", "--all-namespaces", action="store_true", help="read the objects of all namespaces")
-    # Abbreviations of --all-namespaces, which --allow would make ambiguous.
-    scope.add_argument("--a", "--al", "--all", dest="all_namespaces", action="store_true", help=argparse.SUPPRESS)
     scope.add_argument(
         "-n", "--namespace", metavar="NS", help="the namespace to read (default: that of the kubeconfig context)"
     )

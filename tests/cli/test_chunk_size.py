@@ -151,10 +151,3 @@ async def test_watch_lists_in_chunks(server, cli):
 async def test_chunk_size_must_be_a_positive_integer(cli, command, value):
     """When `--chunk-size` is not a positive integer, the command should say so."""
     assert "--chunk-size: must be a positive integer" in (await cli(command, "pods", "--chunk-size", value)).error
-
-
-@pytest.mark.usefixtures("pools")
-async def test_ch_still_abbreviates_check(cli):
-    """When a script abbreviates `--check` as `--ch`, which also begins `--chunk-size`, the check should run."""
-    assert (await cli("scan", "nodepools", "-A", "--ch", CHECK)).code == 1
-    assert (await cli("scan", "nodepools", "-A", f"--ch={CHECK}", "--allow", "1")).code == 0

@@ -553,7 +553,7 @@ async def test_allow_applies_only_to_the_preceding_check(server: FakeApiServer, 
     for name, timeout in {"never": "Never", "comma": "a,b", "bad": "never"}.items():
         server.create(NODEPOOLS, pool(name, timeout))
     words = ["--check", "enum:metadata.name", "--allow", "never,comma", "--allow", "bad", *CHECK]
-    found = await cli("scan", "nodepools", "--all", *words, "--allow", r"Never,a\,b", "-o", "json")
+    found = await cli("scan", "nodepools", "-A", *words, "--allow", r"Never,a\,b", "-o", "json")
     assert [(bad["name"], len(bad["problems"])) for bad in found.json["bad"]] == [("bad", 1)]
     assert "must come after the --check" in (await cli("scan", "nodepools", "--allow", "Never", *CHECK)).error
     assert "--allow A,B" in (await cli("scan", "nodepools", "--check", "enum:spec.mode")).error
