@@ -46,6 +46,22 @@ async def test_stored_items_are_not_compared_with_every_sent_item(server, is_our
     assert items_of(server) == (old if is_ours else stored)
 
 
+async def test_long_list_is_restored_after_a_failed_patch_has_shortened_it(server):
+    """When a failed patch has replaced 300 items with one that shares a field with them, a later patch should be able to
+    restore them.
+    """
+    old = [{"kind": "Pod", "name": f"n{n}"} for n in range(300)]
+    sent = [{"kind": "Pod", "name": "new"}]
+    server.create(WEBSITES, website(items=old))
+
+    async def act(_, context):
+        await patch_and_fail(server, context, sent, sent)
+        await context.patch({"spec": {"items": old}})
+
+    await once(server, act)
+    assert items_of(server) == old
+
+
 @pytest.mark.parametrize("change", ["added", "removed"])
 async def test_doubtful_item_counts_as_another_clients_change(server, monkeypatch, change):
     """When the budget for comparisons has run out, a patch should still not undo another client's change."""

@@ -39,8 +39,8 @@ type _Field = tuple[str, bytes]
 
 _WITHOUT_CALLERS_LISTS = {("metadata", "labels"), ("metadata", "annotations"), ("metadata", "managedFields")}
 """The first two hold only strings. The server changes the third in every write, and an informer may strip it."""
-_COMPARISONS_PER_ITEM = 100
-"""How often `_among` may compare each sent item, on average. An item with a unique field needs only one comparison."""
+_COMPARISONS_PER_ITEM = 50
+"""The budget of `_among` for each sent or stored item. An item with a unique field needs only one comparison."""
 
 
 class ListConflictError(ApiError):
@@ -169,7 +169,7 @@ def _among(items: _Items, sent: _Items, *, includes_doubtful: bool) -> _Items:
     """
     unmatched = {one: decode_json(one) for one in sent if one not in items}
     index = _by_rarest_field(unmatched)
-    remaining_bytes = _COMPARISONS_PER_ITEM * sum(map(len, unmatched))
+    remaining_bytes = _COMPARISONS_PER_ITEM * sum(map(len, [*unmatched, *items]))
 
     def has_defaults(item: Any) -> bool:
         nonlocal remaining_bytes
