@@ -1,5 +1,6 @@
 """A write stays linear if a large map or a long list has changed since the reconcile read it."""
 
+import tracemalloc
 from unittest import mock
 
 import attrs
@@ -48,3 +49,17 @@ async def test_changed_map_is_not_copied_for_each_entry(server, writer):
 
     stored = await reconciled_status(server, Site, {"seen": dict.fromkeys(keys, 0)}, act)
     assert stored["status"] == newer | {"phase": "Ready"}
+
+
+def test_deep_paths_are_not_copied_at_each_level():
+    """When 100 values are set 500 levels deep, it should take about as much memory as the result."""
+    parents = ("a",) * 500
+    values = {(*parents, f"k{n}"): n for n in range(100)}
+    tracemalloc.start()
+    try:
+        result = merge_patch.with_values({}, values)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert len(merge_patch.value_at(result, parents)) == 100
+    assert peak < 1_000_000

@@ -1,5 +1,6 @@
 """The search for another client's changes to a list stays linear, and it never undoes such a change to save work."""
 
+import itertools
 from contextlib import nullcontext
 from unittest import mock
 
@@ -46,16 +47,28 @@ async def test_stored_items_are_not_compared_with_every_sent_item(server, is_our
     assert items_of(server) == (old if is_ours else stored)
 
 
-async def test_long_list_is_restored_after_a_failed_patch_has_shortened_it(server):
-    """When a failed patch has replaced 300 items with one that shares a field with them, a later patch should be able to
-    restore them.
-    """
-    old = [{"kind": "Pod", "name": f"n{n}"} for n in range(300)]
-    sent = [{"kind": "Pod", "name": "new"}]
+def matrix(*sizes, **fields):
+    """Return items that share each of their fields with many others."""
+    cells = itertools.product(*map(range, sizes))
+    return [{f"axis{n}": value for n, value in enumerate(cell)} | fields for cell in cells]
+
+
+RULES = [{"action": "allow", "host": f"host-{n}.example.test"} for n in range(300)]
+ROLLBACKS = {
+    "shortened": (RULES, [{"action": "allow", "host": "any"}], {}),
+    "merged": (RULES, [{"action": "allow", "hosts": [rule["host"] for rule in RULES]}], {}),
+    "flipped matrix": (matrix(5, 5, 5, 5, enabled=True), matrix(5, 5, 5, 5, enabled=False), {}),
+    "defaulted matrix": ([], matrix(*[2] * 8), {"retries": 3}),
+}
+
+
+@pytest.mark.parametrize(("old", "sent", "defaults"), ROLLBACKS.values(), ids=ROLLBACKS)
+async def test_similar_items_are_restored_after_a_failed_patch(server, old, sent, defaults):
+    """When a failed patch has changed hundreds of similar items, a later patch should be able to restore them."""
     server.create(WEBSITES, website(items=old))
 
     async def act(_, context):
-        await patch_and_fail(server, context, sent, sent)
+        await patch_and_fail(server, context, sent, [item | defaults for item in sent])
         await context.patch({"spec": {"items": old}})
 
     await once(server, act)
@@ -63,9 +76,9 @@ async def test_long_list_is_restored_after_a_failed_patch_has_shortened_it(serve
 
 
 @pytest.mark.parametrize("change", ["added", "removed"])
-async def test_doubtful_item_counts_as_another_clients_change(server, monkeypatch, change):
-    """When the budget for comparisons has run out, a patch should still not undo another client's change."""
-    monkeypatch.setattr(replaced_lists, "_COMPARISONS_PER_ITEM", 0)
+async def test_patch_is_refused_beyond_the_budget_for_comparisons(server, monkeypatch, change):
+    """When the budget for comparisons has run out, a patch should be refused with the remedy, and write nothing."""
+    monkeypatch.setattr(replaced_lists, "_MAX_COMPARED_BYTES", 0)
     sent = [{"id": 1, "weight": 1}]
     old, stored = ([], [{"id": 1, "weight": 2}]) if change == "added" else ([sent[0] | {"default": True}], [])
     server.create(WEBSITES, website(items=old))
@@ -73,10 +86,7 @@ async def test_doubtful_item_counts_as_another_clients_change(server, monkeypatc
     async def act(_, context):
         await patch_and_fail(server, context, sent, stored)
         await context.get(WEBSITES, "a")
-        with (
-            mock.patch.object(replaced_lists, "is_noop", side_effect=AssertionError),
-            pytest.raises(ApiError, match="409.*would undo"),
-        ):
+        with pytest.raises(ApiError, match=r"409.*too many similar items.*context\.edit"):
             await context.patch({"spec": {"items": old}})
 
     await once(server, act)

@@ -107,16 +107,26 @@ def with_value(fields: Any, path: Path, value: Any) -> dict[str, Any]:
 
 def with_values(fields: Any, values: Mapping[Path, Any]) -> dict[str, Any]:
     """Return a copy of nested maps that has a value at each path, copying each map only once. None removes a field."""
-    copy: dict[Any, Any] = dict(fields) if isinstance(fields, dict) else {}
-    nested: dict[str | int, dict[Path, Any]] = {}
-    for path, value in values.items():
-        if len(path) > 1:
-            nested.setdefault(path[0], {})[path[1:]] = value
-        elif value is None:
-            copy.pop(path[0], None)
+    copied_ids: set[int] = set()
+
+    def own_copy(original: Any) -> Any:
+        if id(original) in copied_ids:
+            return original
+        copy = dict(original) if isinstance(original, dict) else {}
+        copied_ids.add(id(copy))
+        return copy
+
+    result: dict[str, Any] = own_copy(fields)
+    for (*parents, name), value in values.items():
+        holder: dict[Any, Any] = result
+        for parent in parents:
+            if value is None and parent not in holder:
+                break
+            holder[parent] = own_copy(holder.get(parent))
+            holder = holder[parent]
         else:
-            copy[path[0]] = value
-    for name, inner in nested.items():
-        if name in copy or any(value is not None for value in inner.values()):
-            copy[name] = with_values(copy.get(name), inner)
-    return copy
+            if value is None:
+                holder.pop(name, None)
+            else:
+                holder[name] = value
+    return result

@@ -39,8 +39,8 @@ type _Field = tuple[str, bytes]
 
 _WITHOUT_CALLERS_LISTS = {("metadata", "labels"), ("metadata", "annotations"), ("metadata", "managedFields")}
 """The first two hold only strings. The server changes the third in every write, and an informer may strip it."""
-_COMPARISONS_PER_ITEM = 50
-"""The budget of `_among` for each sent or stored item. An item with a unique field needs only one comparison."""
+_MAX_COMPARED_BYTES = 20_000_000
+"""How much one check may compare to recognize defaulted items, which takes about a second."""
 
 
 class ListConflictError(ApiError):
@@ -69,6 +69,7 @@ def require_nothing_undone(
 ) -> None:
     """Raise 409 if replacing fields of the stored object would undo another client's change to a list in them."""
     now = stored.to_dict()
+    matcher = _ItemMatcher(f"{resource} {stored.key}")
     for read in reconcile.reads.states(resource, stored.key):
         if not _may_differ_by_others(reconcile, resource, read, stored):
             continue
@@ -79,7 +80,7 @@ def require_nothing_undone(
             for field, value in _shown_in(read.state, replaced).items()
             for path in sorted({*_list_paths(known, field), *_list_paths(now, field)})
         ]
-        expected = _with_own_changes(known, now, own, (path for path, _ in new_lists))
+        expected = _with_own_changes(known, now, own, (path for path, _ in new_lists), matcher)
         for path, wanted in new_lists:
             present = _items(now, path)
             added = present - expected[path]
@@ -138,7 +139,9 @@ def _may_differ_by_others(reconcile: ReconcileWriter, resource: Resource, read: 
     return True
 
 
-def _with_own_changes(known: Any, now: Any, own: list[OwnChange], paths: Iterable[Path]) -> dict[Path, _Items]:
+def _with_own_changes(
+    known: Any, now: Any, own: list[OwnChange], paths: Iterable[Path], matcher: _ItemMatcher
+) -> dict[Path, _Items]:
     """Return the list at each path as it would be if only this reconcile had written it since it was read."""
     expected = {path: _items(known, path) for path in paths}
     for change in own:
@@ -153,36 +156,52 @@ def _with_own_changes(known: Any, now: Any, own: list[OwnChange], paths: Iterabl
             added, removed = after - before, before - after
             if not (base and change.after and change.has_precondition):
                 # The difference may include another client's change, so count only what the attempt has asked for.
-                # In case of doubt, both an addition and a removal count as the other client's.
                 sent = _items(change.fields, path)
-                added = _among(added, sent, includes_doubtful=False)
-                removed -= _among(removed, sent, includes_doubtful=True)
+                added = matcher.among(added, sent)
+                removed -= matcher.among(removed, sent)
             expected[path] = expected[path] - removed + added
     return expected
 
 
-def _among(items: _Items, sent: _Items, *, includes_doubtful: bool) -> _Items:
-    """Return the stored items that correspond to a sent one. The server may have added defaults to them.
+class _ItemMatcher:
+    """Finds the stored items that correspond to sent ones, to which the server may have added defaults.
 
     A stored item is compared only with the sent items whose rarest field it has. If a long list has no rare fields, that
-    is still quadratic, so the comparisons have a budget. The items that are undecided when it runs out are doubtful.
+    is still quadratic, so the comparisons have a budget. Beyond it the patch is refused, because either guess about an
+    item could hide another client's change.
     """
-    unmatched = {one: decode_json(one) for one in sent if one not in items}
-    index = _by_rarest_field(unmatched)
-    remaining_bytes = _COMPARISONS_PER_ITEM * sum(map(len, [*unmatched, *items]))
 
-    def has_defaults(item: Any) -> bool:
-        nonlocal remaining_bytes
-        for field in [*_fields_of(item), None]:
-            for candidate in index.get(field, ()):
-                remaining_bytes -= len(candidate)
-                if remaining_bytes < 0:
-                    return includes_doubtful
-                if is_noop(item, unmatched[candidate]):
-                    return True
-        return False
+    def __init__(self, subject: str) -> None:
+        self._subject = subject
+        self._remaining_bytes = _MAX_COMPARED_BYTES
 
-    return Counter({item: count for item, count in items.items() if item in sent or has_defaults(decode_json(item))})
+    def among(self, items: _Items, sent: _Items) -> _Items:
+        """Return those of the stored items that correspond to a sent one."""
+        if items.keys() <= sent.keys():
+            return items.copy()
+        unmatched = {one: decode_json(one) for one in sent if one not in items}
+        index = _by_rarest_field(unmatched)
+
+        def has_defaults(encoded: bytes) -> bool:
+            item = decode_json(encoded)
+            for field in [*_fields_of(item), None]:
+                for candidate in index.get(field, ()):
+                    self._spend(min(len(encoded), len(candidate)))
+                    if is_noop(item, unmatched[candidate]):
+                        return True
+            return False
+
+        return Counter({item: count for item, count in items.items() if item in sent or has_defaults(item)})
+
+    def _spend(self, size: int) -> None:
+        self._remaining_bytes -= size
+        if self._remaining_bytes < 0:
+            raise ListConflictError(
+                f"a list of {self._subject} has too many similar items to tell whether the patch would undo another"
+                " client's change; context.edit() changes a list without such conflicts",
+                status=409,
+                reason="Conflict",
+            )
 
 
 def _by_rarest_field(items: Mapping[bytes, Any]) -> dict[_Field | None, list[bytes]]:
