@@ -54,8 +54,7 @@ async def _run_stages(verb: Verb) -> KubeObject | None:
             await verb.check_owner_references(attempt)
 
             # Stage 4: send.
-            change = _add_own_change(verb, attempt)
-            response = change.after = await _send(verb, attempt)
+            response = await _send_as_own_change(verb, attempt)
         except (ApiError, asyncio.CancelledError) as error:
             if attempt.reached_send and may_have_been_stored(error):
                 _update_baselines(verb, attempt, None)
@@ -83,14 +82,23 @@ def _plan(verb: Verb, base: Base | None, *, retries: int) -> Attempt:
     return attempt
 
 
-def _add_own_change(verb: Verb, attempt: Attempt) -> OwnChange:
-    """Note an attempt before it is sent, because the server may store it even if it fails."""
+async def _send_as_own_change(verb: Verb, attempt: Attempt) -> KubeObject | None:
+    """Send an attempt, and remember it unless the server rejects it. After any other failure, it may have been stored."""
     reconcile = verb.reconcile
+    key = verb.key
     base = attempt.comparable_base
     may_be_decoded = base is not None and reconcile.observed.may_be_decoded(verb.resource, base)
     change = OwnChange(attempt.body, base, may_be_decoded, attempt.has_precondition)
-    reconcile.own_changes.add(verb.resource, verb.key, change)
-    return change
+    reconcile.own_changes.add(verb.resource, key, change)
+    last_written = reconcile.written_version(verb.resource, key)
+    try:
+        change.after = await _send(verb, attempt)
+    except ApiError as error:
+        # An apply can succeed, and then fail in a further request.
+        if not may_have_been_stored(error) and reconcile.written_version(verb.resource, key) == last_written:
+            reconcile.own_changes.remove(verb.resource, key, change)
+        raise
+    return change.after
 
 
 async def _send(verb: Verb, attempt: Attempt) -> KubeObject | None:

@@ -27,10 +27,11 @@ async def patch_and_fail(server, context, sent, stored):
 
 
 @pytest.mark.parametrize("is_ours", [True, False], ids=["defaults", "another client"])
-async def test_stored_items_are_not_compared_with_every_sent_item(server, is_ours):
+async def test_stored_items_are_not_compared_with_every_sent_item(server, monkeypatch, is_ours):
     """When each of 200 stored items differs from the sent one, a later patch should need at most one comparison for
     each, and conflict only if the difference is more than defaults.
     """
+    monkeypatch.setattr(replaced_lists, "_MAX_COMPARED_BYTES", 10_000)  # less than the list
     old = [{"kind": "Pod", "ref": {"name": f"n{n}"}, "weight": 0} for n in range(200)]
     sent = [item | {"weight": 1, "note": None} for item in old]
     stored = [item | {"weight": 1 if is_ours else 2, "default": True} for item in old]
@@ -75,19 +76,23 @@ async def test_similar_items_are_restored_after_a_failed_patch(server, old, sent
     assert items_of(server) == old
 
 
-@pytest.mark.parametrize("change", ["added", "removed"])
-async def test_patch_is_refused_beyond_the_budget_for_comparisons(server, monkeypatch, change):
+@pytest.mark.parametrize(
+    ("sent", "stored"),
+    [
+        (matrix(*[2] * 6), matrix(*[2] * 6, retries=3)),
+        ([dict.fromkeys(f"unset{n}" for n in range(200)) | {"map": {}}], [{"id": n} for n in range(200)]),
+    ],
+    ids=["no rare field", "many nulls"],
+)
+async def test_patch_is_refused_beyond_the_budget_for_comparisons(server, monkeypatch, sent, stored):
     """When the budget for comparisons has run out, a patch should be refused with the remedy, and write nothing."""
-    monkeypatch.setattr(replaced_lists, "_MAX_COMPARED_BYTES", 0)
-    sent = [{"id": 1, "weight": 1}]
-    old, stored = ([], [{"id": 1, "weight": 2}]) if change == "added" else ([sent[0] | {"default": True}], [])
-    server.create(WEBSITES, website(items=old))
+    monkeypatch.setattr(replaced_lists, "_MAX_COMPARED_BYTES", 10_000)
+    server.create(WEBSITES, website(items=[]))
 
     async def act(_, context):
         await patch_and_fail(server, context, sent, stored)
-        await context.get(WEBSITES, "a")
         with pytest.raises(ApiError, match=r"409.*too many similar items.*context\.edit"):
-            await context.patch({"spec": {"items": old}})
+            await context.patch({"spec": {"items": []}})
 
     await once(server, act)
     assert items_of(server) == stored

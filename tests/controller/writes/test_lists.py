@@ -493,3 +493,59 @@ async def test_shared_apply_does_not_restore_a_list_over_a_users_item(server):
         with pytest.raises(ValueError, match="owns as a whole"):
             await step(pulling_with("mine"))
     assert pull_secrets(server) == ["mine", "theirs"]
+
+
+@pytest.mark.parametrize("status", [409, 500])
+async def test_longer_item_of_another_client_is_not_taken_for_a_defaulted_one(server, status):
+    """When a patch fails, and another client has added an item with all the fields of an existing one, the next attempt
+    should not remove it.
+    """
+    old = {"key": "gpu", "operator": "Exists"}
+    theirs = old | {"effect": "NoExecute"}
+    server.patch(WEBSITES, "a", {"spec": {"items": [old]}}, namespace="shop")
+    patch = {"spec": {"items": [old, {"key": "mine"}]}}
+
+    async def act(_, context):
+        set_items(server, [old, theirs])
+        if status == 500:
+            server.faults.add(match("patch"), BROKEN)
+            with pytest.raises(ApiError, match="500"):
+                await context.patch(patch)
+        with pytest.raises(ApiError, match="409.*would undo"):
+            await context.patch(patch)
+
+    await once(server, act)
+    assert items_of(server) == [old, theirs]
+
+
+async def test_rejected_attempt_does_not_explain_another_clients_item(server):
+    """When a patch adds an item, and another client has just added a longer version of it, it should fail with 409."""
+    theirs = {"key": "gpu", "effect": "NoExecute"}
+
+    async def act(_, context):
+        set_items(server, ["old", theirs])
+        with pytest.raises(ApiError, match="409.*would undo"):
+            await context.patch({"spec": {"items": ["old", {"key": "gpu"}]}})
+
+    await once(server, act)
+    assert items_of(server) == ["old", theirs]
+
+
+async def test_apply_stays_an_own_change_if_only_its_second_request_is_rejected(server):
+    """When an apply has added an item, and then may not remove the owner reference, a patch should remove the item."""
+
+    def items():
+        return server.get(POOLS, "b", namespace="shop")["spec"]["items"]
+
+    async def act(_, context):
+        await context.create(POOLS, website("b", items=["old"]))
+        server.faults.add(
+            match("patch", POOLS, when=lambda _: "new" in items()), faults.status_answer(403, "Forbidden", "no")
+        )
+        with pytest.raises(ApiError, match="403"):
+            await context.apply(POOLS, website("b", items=["old", "new"]), owned=False)
+        assert items() == ["old", "new"]
+        await context.patch_object(POOLS, "b", {"spec": {"items": ["old"]}})
+
+    await once(server, act)
+    assert items() == ["old"]

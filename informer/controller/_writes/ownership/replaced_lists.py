@@ -157,8 +157,8 @@ def _with_own_changes(
             if not (base and change.after and change.has_precondition):
                 # The difference may include another client's change, so count only what the attempt has asked for.
                 sent = _items(change.fields, path)
-                added = matcher.among(added, sent)
-                removed -= matcher.among(removed, sent)
+                added = matcher.among(added, sent, stored=after)
+                removed -= matcher.among(removed, sent, stored=before)
             expected[path] = expected[path] - removed + added
     return expected
 
@@ -175,19 +175,22 @@ class _ItemMatcher:
         self._subject = subject
         self._remaining_bytes = _MAX_COMPARED_BYTES
 
-    def among(self, items: _Items, sent: _Items) -> _Items:
-        """Return those of the stored items that correspond to a sent one."""
+    def among(self, items: _Items, sent: _Items, *, stored: _Items) -> _Items:
+        """Return those of `items` that correspond to a sent one. They are part of the list `stored`."""
         if items.keys() <= sent.keys():
             return items.copy()
-        unmatched = {one: decode_json(one) for one in sent if one not in items}
-        index = _by_rarest_field(unmatched)
+        # A sent item that is stored as it is gets no defaults, so it cannot explain a longer item.
+        unmatched = {one: decode_json(one) for one in sent if one not in stored}
+        decoded = {one: decode_json(one) for one in items if one not in sent}
+        fields = {one: _fields_of(item) for one, item in decoded.items()}
+        index = _by_rarest_field(unmatched, Counter(field for of_item in fields.values() for field in of_item))
 
-        def has_defaults(encoded: bytes) -> bool:
-            item = decode_json(encoded)
-            for field in [*_fields_of(item), None]:
+        def has_defaults(item: bytes) -> bool:
+            self._remaining_bytes += len(item)  # one comparison for each item is linear, so it is free
+            for field in [*fields[item], None]:
                 for candidate in index.get(field, ()):
-                    self._spend(min(len(encoded), len(candidate)))
-                    if is_noop(item, unmatched[candidate]):
+                    self._spend(len(candidate))
+                    if is_noop(decoded[item], unmatched[candidate]):
                         return True
             return False
 
@@ -204,13 +207,12 @@ class _ItemMatcher:
             )
 
 
-def _by_rarest_field(items: Mapping[bytes, Any]) -> dict[_Field | None, list[bytes]]:
-    """Index each map among the items by the field that the fewest others share, or by None if it has no field."""
-    fields = {encoded: _fields_of(item) for encoded, item in items.items() if isinstance(item, dict)}
-    counts = Counter(field for of_item in fields.values() for field in of_item)
+def _by_rarest_field(items: Mapping[bytes, Any], counts: Counter[_Field]) -> dict[_Field | None, list[bytes]]:
+    """Index each map among the items by its field with the lowest count, or by None if it has no field."""
     index: dict[_Field | None, list[bytes]] = {}
-    for encoded, of_item in fields.items():
-        index.setdefault(min(of_item, key=counts.__getitem__, default=None), []).append(encoded)
+    for encoded, item in items.items():
+        if isinstance(item, dict):
+            index.setdefault(min(_fields_of(item), key=counts.__getitem__, default=None), []).append(encoded)
     return index
 
 

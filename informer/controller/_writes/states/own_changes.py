@@ -53,6 +53,10 @@ class OwnChanges:
         """Note an attempt that is about to be sent."""
         self._by_object.setdefault((resource, key), []).append(change)
 
+    def remove(self, resource: Resource, key: str, change: OwnChange) -> None:
+        """Forget an attempt that the server has rejected."""
+        self._by_object[resource, key].remove(change)
+
     def of(self, resource: Resource, key: str) -> Sequence[OwnChange]:
         """Return the attempts to write an object, oldest first."""
         return self._by_object.get((resource, key), ())
