@@ -12,6 +12,7 @@ from informer.controller._writes.ownership.block_owner_deletion import BlockOwne
 from informer.controller._writes.ownership.deferred_owners import defer_owner
 from informer.controller._writes.ownership.owner_references import references_of
 from informer.controller._writes.reconcile_writer import may_have_been_stored
+from informer.controller._writes.states.baseline import Baseline
 from informer.controller._writes.states.own_changes import OwnChange
 from informer.controller._writes.verb import Attempt, Base, Verb
 
@@ -133,17 +134,29 @@ def _update_baselines(verb: Verb, attempt: Attempt, result: KubeObject | None) -
     """Add a sent or skipped write to what the caller knows of the object. `result` is None if the outcome is unknown."""
     baselines = verb.reconcile.baselines
     baselines.forget_other_versions(verb.resource, verb.key)
-    for baseline in baselines.of(verb.resource, verb.key):
-        fields = verb.written_fields(attempt, result)
-        if fields is None:
-            baselines.forget(verb.resource, verb.key)
-        elif result is None:
+    is_status = verb.subresource == "status"
+    if not (is_status or baselines.of(verb.resource, verb.key)):
+        return  # finding the fields of an apply is costly
+    fields = verb.written_fields(attempt, result)
+    if fields is None:
+        baselines.forget(verb.resource, verb.key)
+        return
+    base_version = attempt.base.resource_version if attempt.reached_send and attempt.base else None
+    is_whole_object = result is not None and verb.subresource != "scale" and not is_partial(result)
+
+    def update(baseline: Baseline) -> None:
+        if result is None:
             baseline.add_uncertain(fields)
-        else:
-            is_whole_object = verb.subresource != "scale" and not is_partial(result)
-            baseline.add_fields(fields, result if is_whole_object else None)
-            if attempt.reached_send and attempt.base:
-                baseline.add_version(attempt.base.resource_version, result.resource_version)
+            return
+        baseline.add_fields(fields, result if is_whole_object else None)
+        if base_version is not None:
+            baseline.add_version(base_version, result.resource_version)
+
+    if is_status:
+        baselines.update_status(verb.resource, verb.key, update, result.resource_version if result else "")
+    else:
+        for baseline in baselines.of(verb.resource, verb.key):
+            update(baseline)
 
 
 async def _record(verb: Verb, attempt: Attempt, response: KubeObject) -> None:

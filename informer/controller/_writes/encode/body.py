@@ -21,7 +21,6 @@ from informer._models.reader import ModelledObject
 from informer.controller._writes.encode.instances import InstanceWriter, ReconciledModel, StatusMode, StoredObject
 from informer.controller._writes.encode.json_values import Body
 from informer.controller._writes.reconcile_writer import ReconcileWriter
-from informer.controller._writes.states.baseline import Baseline
 
 # For each resource, the fields of type MicroTime. The server rejects them unless they have six fractional digits.
 _MICRO_TIMES: Mapping[tuple[str, str], Sequence[tuple[str, ...]]] = {
@@ -180,21 +179,11 @@ def _stored_status(reconcile: ReconcileWriter, resource: Resource, key: str) -> 
         return stored  # the fields of that write are unknown
     states = [read.state for read in reconcile.reads.states(resource, key) if not read.is_result]
     listed = [state for state in reversed(states) if isinstance(state, ModelledObject) and state.uid == latest.uid]
-    if all(state.resource_version == latest.resource_version for state in listed):
-        return stored
-    baselines = (_baseline_from_lister(reconcile, resource, state) for state in listed)
-    return stored._replace(baselines=[*stored.baselines, *baselines])
-
-
-def _baseline_from_lister(reconcile: ReconcileWriter, resource: Resource, state: ModelledObject) -> Baseline:
-    """Build a baseline only when a write needs it, because a listing may return any number of objects."""
-    baseline = Baseline(state, state.instance)
-    for change in reconcile.own_changes.since(resource, state):
-        if change.after is None:
-            baseline.add_uncertain(change.fields)
-        else:
-            baseline.add_fields(change.fields, change.after)
-    return baseline
+    is_unchanged = all(state.resource_version == latest.resource_version for state in listed)
+    if is_unchanged and not stored.is_current and not reconcile.baselines.has_status_updates(resource, key):
+        return stored  # the cache may lack an earlier reconcile's write, which an unchanged field is meant to undo
+    baselines = reconcile.baselines.of_listed(resource, key, listed)
+    return stored._replace(baselines=[*stored.baselines, *baselines], reads=[*stored.reads, *baselines])
 
 
 def _is_current(reconcile: ReconcileWriter, resource: Resource, state: KubeObject) -> bool:

@@ -6,9 +6,12 @@ can be set and then set back.
 
 An object has no baseline after a write whose fields we do not know, such as one reported by `Context.wrote`. Its
 instances are then compared with the newest state.
+
+A listing may return any number of objects, so an object from a lister gets its baseline only when a status patch needs it.
+`Baselines.of_listed` then replays the updates of the status that the other baselines have received.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -19,6 +22,7 @@ from informer._core.objects import KubeObject
 from informer._core.problems import Path
 from informer._core.resource import Resource
 from informer._core.versions import is_older
+from informer._models.reader import ModelledObject
 from informer.controller._writes.noop.merge_patch import leaves, value_at, with_values
 from informer.controller._writes.send.results import object_id
 
@@ -103,6 +107,10 @@ class Baseline:
         return False
 
 
+type Update = Callable[[Baseline], None]
+"""Adds one write to a baseline."""
+
+
 class Baselines:
     """The baselines of one reconcile.
 
@@ -115,6 +123,8 @@ class Baselines:
         self._by_object: dict[tuple[Resource, str], list[Baseline]] = {}
         self._forgotten: dict[tuple[Resource, str], list[Baseline]] = {}
         self._resources: set[Resource] = set()
+        self._listed: dict[tuple[Resource, str], list[Baseline]] = {}
+        self._status_updates: dict[tuple[Resource, str], list[tuple[Update, str]]] = {}
 
     def of(self, resource: Resource, key: str) -> Sequence[Baseline]:
         """Return the baselines of an object, oldest first."""
@@ -132,6 +142,33 @@ class Baselines:
         if len(baselines) > _MAX_PER_OBJECT:
             del baselines[1]
         return baselines[-1]
+
+    def of_listed(self, resource: Resource, key: str, states: Sequence[ModelledObject]) -> list[Baseline]:
+        """Return baselines for the states in which a lister has returned an object. They serve only for status patches."""
+        earlier = {baseline.read.resource_version: baseline for baseline in self._listed.get((resource, key), ())}
+        baselines = [earlier.get(state.resource_version) or self._replay(resource, state) for state in states]
+        self._listed[resource, key] = [*dict.fromkeys(baselines)]
+        return baselines
+
+    def _replay(self, resource: Resource, state: ModelledObject) -> Baseline:
+        baseline = Baseline(state, state.instance)
+        for update, version in self._status_updates.get((resource, state.key), ()):
+            if not is_older(version, state.resource_version):
+                update(baseline)
+        return baseline
+
+    def update_status(self, resource: Resource, key: str, update: Update, version: str) -> None:
+        """Add a write of the status to each baseline of an object, including those that `of_listed` builds later.
+
+        A state that is newer than the resourceVersion `version` already shows the write. It is empty if unknown.
+        """
+        for baseline in (*self.of(resource, key), *self._listed.get((resource, key), ())):
+            update(baseline)
+        self._status_updates.setdefault((resource, key), []).append((update, version))
+
+    def has_status_updates(self, resource: Resource, key: str) -> bool:
+        """Return whether this reconcile has written the status of an object, or may have."""
+        return (resource, key) in self._status_updates
 
     def forget(self, resource: Resource, key: str) -> None:
         """Drop the baselines of an object, because this reconcile has changed unknown fields of it."""

@@ -103,5 +103,8 @@ class StatusEdit(Edit, ReadingStatusPatch):
 
     async def prepare(self, attempt: Attempt) -> None:
         """Note the edited fields, so that a later status patch notices an instance that has their old values."""
-        for baseline in self.reconcile.baselines.of(self.resource, self.key):
-            baseline.edited.update(path for path, _ in merge_patch.leaves(attempt.body))
+        assert attempt.base
+        paths = [path for path, _ in merge_patch.leaves(attempt.body)]
+        self.reconcile.baselines.update_status(
+            self.resource, self.key, lambda baseline: baseline.edited.update(paths), attempt.base.resource_version
+        )
