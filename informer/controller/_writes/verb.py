@@ -121,10 +121,12 @@ class Verb(ABC):
             them. Any other unknown field is only pruned, because a CRD may lag behind its operator.
         subresource: The subresource that is written, such as `status`. Empty for the object itself.
         turn_group: If set, the call takes turns with all reconciles' calls of that group to the same object.
+        apply_manager: The field manager of a server-side apply. Empty for any other write.
     """
 
     subresource = ""
     turn_group = ""
+    apply_manager = ""
 
     def __init__(
         self,

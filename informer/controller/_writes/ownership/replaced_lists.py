@@ -24,7 +24,7 @@ from informer._core.objects import KubeObject
 from informer._core.problems import Path, path_text
 from informer._core.resource import Resource
 from informer._core.versions import is_older
-from informer.controller._writes.managed_fields import is_partial
+from informer.controller._writes.managed_fields import ListIndex, entries, is_partial, steps_into
 from informer.controller._writes.noop.merge_patch import is_noop
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.states.own_changes import OwnChange
@@ -144,6 +144,7 @@ def _with_own_changes(
 ) -> dict[Path, _Items]:
     """Return the list at each path as it would be if only this reconcile had written it since it was read."""
     expected = {path: _items(known, path) for path in paths}
+    previous = known
     for change in own:
         written = [path for path in expected if _writes(change.fields, path)]
         if not written:
@@ -159,8 +160,40 @@ def _with_own_changes(
                 sent = _items(change.fields, path)
                 added = matcher.among(added, sent, stored=after)
                 removed -= matcher.among(removed, sent, stored=before)
+                if change.apply_manager and removed:
+                    earlier = base if base and entries(base) else previous  # an informer may strip managedFields
+                    removed = _removed_by_apply(removed, change.apply_manager, earlier, result, path)
             expected[path] = expected[path] - removed + added
+        previous = result
     return expected
+
+
+def _removed_by_apply(vanished: _Items, manager: str, earlier: Any, result: Any, path: Path) -> _Items:
+    """Return those of the vanished items that the `managedFields` before and after an apply attribute to that apply.
+
+    An apply replaces an atomic list. In a set or a keyed list, it removes only the items that no other manager owns,
+    and changes those that it sends.
+    """
+    before = _steps_by_owner(earlier, path)
+    after = _steps_by_owner(result, path)
+    all_steps = [*before.values(), *after.values()]
+    if all_steps and not any(all_steps):
+        return vanished  # the list has an owner but its items have none, so it is atomic
+    omitted = before.pop((manager, "Apply"), set()).difference(*before.values())
+    sent = after.get((manager, "Apply"), set())
+    selected = ListIndex([decode_json(item) for item in vanished]).items_in(omitted | sent)
+    return Counter({item: vanished[item] for item in (canonical_json(item) for _, item in selected)})
+
+
+def _steps_by_owner(content: Any, path: Path) -> dict[tuple[str, str], set[str]]:
+    """Return the steps to the items that each owner of a list has, by field manager and operation."""
+    found: dict[tuple[str, str], set[str]] = {}
+    if isinstance(_value_at(content, path), list):  # an applied null looks atomic, whatever the type of the list is
+        for entry in entries(content):
+            steps = steps_into(entry, content, path)
+            if steps is not None:
+                found.setdefault((entry.get("manager", ""), entry.get("operation", "")), set()).update(steps)
+    return found
 
 
 class _ItemMatcher:

@@ -21,6 +21,7 @@ class OwnChange:
         base: The state that the attempt was planned against, if there was one.
         may_be_decoded: An informer's `decode` may have left fields out of `base`.
         has_precondition: The server accepts the attempt only if `base` is still the stored state.
+        apply_manager: The field manager of a server-side apply. Empty for any other write.
         after: The response. None until there is one, and if the attempt has failed.
     """
 
@@ -28,6 +29,7 @@ class OwnChange:
     base: KubeObject | None
     may_be_decoded: bool
     has_precondition: bool
+    apply_manager: str
     after: KubeObject | None = None
 
     @property

@@ -75,6 +75,7 @@ class Apply(Verb):
         super().__init__(reconcile, spec.resource, spec.key, spec.body, digest=spec.digest, owned=owned)
         # These applies wait for each other, so that none adopts a child while another has dropped its precondition.
         self.turn_group = "set owner" if spec.sets_owner else ""
+        self.apply_manager = spec.manager
         self._spec = spec
         self._omits_replicas = replicas.is_omitted(spec.resource, spec.body)
         self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
