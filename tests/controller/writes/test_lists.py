@@ -549,3 +549,30 @@ async def test_apply_stays_an_own_change_if_only_its_second_request_is_rejected(
 
     await once(server, act)
     assert items() == ["old"]
+
+
+@pytest.mark.parametrize("first", ["lost response", "own precondition", "JSON Patch"])
+async def test_field_of_an_item_can_be_dropped_and_restored(server, first):
+    """When a reconcile drops a field of a list item, a later patch should be able to restore that field."""
+    short = {"key": "gpu"}
+    long = short | {"effect": "NoExecute"}
+    set_items(server, [long])
+
+    async def stored_but_failed(exchange, proceed):
+        set_items(server, [short])
+        await BROKEN(exchange, proceed)
+
+    async def act(obj, context):
+        match first:
+            case "own precondition":
+                await context.patch({"metadata": {"resourceVersion": obj.resource_version}, "spec": {"items": [short]}})
+            case "JSON Patch":
+                await json_patch(context, ("remove", "/spec/items/0/effect"))
+            case _:
+                server.faults.add(match("patch"), stored_but_failed)
+                with pytest.raises(ApiError, match="500"):
+                    await context.patch({"spec": {"items": [short]}})
+        await context.patch({"spec": {"items": [long]}})
+
+    await once(server, act)
+    assert items_of(server) == [long]

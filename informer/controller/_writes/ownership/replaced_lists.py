@@ -159,7 +159,7 @@ def _with_own_changes(
                 # The difference may include another client's change, so count only what the attempt has asked for.
                 sent = _items(change.fields, path)
                 added = matcher.among(added, sent, stored=after)
-                removed -= matcher.among(removed, sent, stored=before)
+                removed -= matcher.among(removed, sent, stored=before | after)
                 if change.apply_manager and removed:
                     earlier = base if base and entries(base) else previous  # an informer may strip managedFields
                     removed = _removed_by_apply(removed, change.apply_manager, earlier, result, path)
@@ -209,7 +209,7 @@ class _ItemMatcher:
         self._remaining_bytes = _MAX_COMPARED_BYTES
 
     def among(self, items: _Items, sent: _Items, *, stored: _Items) -> _Items:
-        """Return those of `items` that correspond to a sent one. They are part of the list `stored`."""
+        """Return those of `items` that correspond to a sent one. `stored` has the items that the server has kept."""
         if items.keys() <= sent.keys():
             return items.copy()
         # A sent item that is stored as it is gets no defaults, so it cannot explain a longer item.
