@@ -576,3 +576,35 @@ async def test_field_of_an_item_can_be_dropped_and_restored(server, first):
 
     await once(server, act)
     assert items_of(server) == [long]
+
+
+@pytest.mark.parametrize("appended", ["mine", "-v"])
+async def test_duplicate_item_of_another_client_is_kept(server, appended):
+    """When another client repeats an item just before a JSON Patch appends one, a later patch should not drop it."""
+    set_items(server, ["-v"])
+
+    async def act(_, context):
+        before_writes(server, lambda: set_items(server, ["-v", "-v"]))
+        await json_patch(context, ("add", "/spec/items/-", appended))
+        await context.patch({"spec": {"items": ["-v", appended, "new"]}})
+
+    with pytest.raises(ApiError, match="409.*would undo"):
+        await once(server, act)
+    assert items_of(server) == ["-v", "-v", appended]
+
+
+@pytest.mark.parametrize(
+    "operations",
+    [[("add", "/spec/items/-", "-v")], [("test", "/spec/items/0", "-v"), ("remove", "/spec/items/0")]],
+    ids=["added", "removed"],
+)
+async def test_own_duplicate_item_can_be_undone(server, operations):
+    """When a JSON Patch adds or removes one copy of a repeated item, a later patch should be able to undo that."""
+    set_items(server, ["-v", "-v"])
+
+    async def act(_, context):
+        await json_patch(context, *operations)
+        await context.patch({"spec": {"items": ["-v", "-v"]}})
+
+    await once(server, act)
+    assert items_of(server) == ["-v", "-v"]

@@ -158,8 +158,10 @@ def _with_own_changes(
             if not (base and change.after and change.has_precondition):
                 # The difference may include another client's change, so count only what the attempt has asked for.
                 sent = _items(change.fields, path)
-                added = matcher.among(added, sent, stored=after)
-                removed -= matcher.among(removed, sent, stored=before | after)
+                added_as_sent = added & (sent - before)  # a list may have an item several times
+                added = added_as_sent + matcher.defaulted(added - added_as_sent, sent, stored=after)
+                removed &= before - sent
+                removed -= matcher.defaulted(removed, sent, stored=before | after)
                 if change.apply_manager and removed:
                     earlier = base if base and entries(base) else previous  # an informer may strip managedFields
                     removed = _removed_by_apply(removed, change.apply_manager, earlier, result, path)
@@ -208,13 +210,13 @@ class _ItemMatcher:
         self._subject = subject
         self._remaining_bytes = _MAX_COMPARED_BYTES
 
-    def among(self, items: _Items, sent: _Items, *, stored: _Items) -> _Items:
-        """Return those of `items` that correspond to a sent one. `stored` has the items that the server has kept."""
-        if items.keys() <= sent.keys():
-            return items.copy()
+    def defaulted(self, items: _Items, sent: _Items, *, stored: _Items) -> _Items:
+        """Return those of `items` that are a sent one plus defaults. `stored` has the items that the server has kept."""
+        if not items:
+            return Counter()
         # A sent item that is stored as it is gets no defaults, so it cannot explain a longer item.
         unmatched = {one: decode_json(one) for one in sent if one not in stored}
-        decoded = {one: decode_json(one) for one in items if one not in sent}
+        decoded = {one: decode_json(one) for one in items}
         fields = {one: _fields_of(item) for one, item in decoded.items()}
         index = _by_rarest_field(unmatched, Counter(field for of_item in fields.values() for field in of_item))
 
@@ -227,7 +229,7 @@ class _ItemMatcher:
                         return True
             return False
 
-        return Counter({item: count for item, count in items.items() if item in sent or has_defaults(item)})
+        return Counter({item: count for item, count in items.items() if has_defaults(item)})
 
     def _spend(self, size: int) -> None:
         self._remaining_bytes -= size
