@@ -98,6 +98,21 @@ async def test_patch_is_refused_beyond_the_budget_for_comparisons(server, monkey
     assert items_of(server) == stored
 
 
+async def test_tiny_items_do_not_stretch_the_budget(server, monkeypatch):
+    """When the items have only a few bytes, each comparison should still use up a minimum of the budget."""
+    monkeypatch.setattr(replaced_lists, "_MAX_COMPARED_BYTES", 10_000)
+    server.create(WEBSITES, website(items=[]))
+
+    async def act(_, context):
+        await patch_and_fail(server, context, [{str(n): {}} for n in range(100)], [{"i": n} for n in range(100)])
+        with mock.patch.object(replaced_lists, "is_noop", wraps=replaced_lists.is_noop) as compare:
+            with pytest.raises(ApiError, match="409.*too many similar items"):
+                await context.patch({"spec": {"items": []}})
+        assert compare.call_count < 200
+
+    await once(server, act)
+
+
 async def test_object_is_not_decoded_for_each_list(server):
     """When a reconcile patches 200 lists twice, the second patch should not decode the object once for each list."""
     keys = [f"k{n}" for n in range(200)]

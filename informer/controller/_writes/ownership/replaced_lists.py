@@ -41,6 +41,8 @@ _WITHOUT_CALLERS_LISTS = {("metadata", "labels"), ("metadata", "annotations"), (
 """The first two hold only strings. The server changes the third in every write, and an informer may strip it."""
 _MAX_COMPARED_BYTES = 20_000_000
 """How much one check may compare to recognize defaulted items, which takes about a second."""
+_MIN_COMPARED_BYTES = 64
+"""What a comparison costs at least, because the call itself takes time however small the items are."""
 
 
 class ListConflictError(ApiError):
@@ -221,10 +223,10 @@ class _ItemMatcher:
         index = _by_rarest_field(unmatched, Counter(field for of_item in fields.values() for field in of_item))
 
         def has_defaults(item: bytes) -> bool:
-            self._remaining_bytes += len(item)  # one comparison for each item is linear, so it is free
+            self._remaining_bytes += max(len(item), _MIN_COMPARED_BYTES)  # one comparison for each item is free
             for field in [*fields[item], None]:
                 for candidate in index.get(field, ()):
-                    self._spend(len(candidate))
+                    self._spend(max(len(candidate), _MIN_COMPARED_BYTES))
                     if is_noop(decoded[item], unmatched[candidate]):
                         return True
             return False
