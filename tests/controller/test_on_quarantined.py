@@ -487,6 +487,7 @@ async def test_quarantined_object_gets_no_finalizer_and_keeps_its_children(serve
     assert (len(children), server.objects(CONFIG_MAPS)) == (1, children)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.long
 async def test_many_invalid_objects_cost_one_write_each_and_let_others_pass(server):
     """When 5,000 objects are invalid, it should mark each once, even across a restart, and serve a new object first."""

@@ -16,6 +16,7 @@ def by_hand(api: Any, resource: Resource) -> SharedInformer[Any]:
     return SharedInformer(DegradedListerWatcher(ApiListerWatcher(api, resource)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lag", [3, 12, 40])
 @pytest.mark.parametrize("maker", ["manager", "hand", "another factory"])
 async def test_count_then_create_makes_no_surplus_while_the_watch_lags(server, maker, lag):

@@ -118,6 +118,7 @@ async def test_urgent_keys_do_not_starve_the_others(server):
     assert [name for name in order[:5] if not name.startswith("doomed")] == ["routine-1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("others", [[], ["other.test/backup"]], ids=["one finalizer", "two finalizers"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["while running", "before a restart"])
 async def test_mass_deletion_does_not_hold_up_a_new_object(server, restarts, others):

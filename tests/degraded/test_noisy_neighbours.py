@@ -111,6 +111,7 @@ def assert_within_the_limits(log):
     assert all(later - earlier >= 300 for earlier, later in pairwise(log.summaries))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("every", "lifetime", "own_state", "other_state"),
     [

@@ -134,6 +134,7 @@ def slow_responses(seconds):
     return fault
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("evictions")
 @pytest.mark.parametrize("visit", [Drain.with_evict_node, Drain.with_own_client])
 @pytest.mark.parametrize("seed", range(40))

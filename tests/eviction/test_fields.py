@@ -110,6 +110,7 @@ every_default = pytest.mark.parametrize(("library", "absent"), [("msgspec", UNSE
 every_enum = pytest.mark.parametrize("enum", [None, Enum, StringEnum])
 
 
+@pytest.mark.long
 @every_default
 @every_enum
 def test_pod_model_gives_the_results_of_its_json(library, absent, enum, caplog):
@@ -122,6 +123,7 @@ def test_pod_model_gives_the_results_of_its_json(library, absent, enum, caplog):
     assert caplog.messages == []
 
 
+@pytest.mark.long
 @every_default
 @every_enum
 def test_budget_model_gives_the_verdicts_of_its_json(library, absent, enum):

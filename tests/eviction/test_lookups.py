@@ -254,6 +254,7 @@ async def test_slow_lookups_of_stuck_pods_leave_turns_for_other_nodes(cluster):
     assert (await cluster.call(lists["last"], "last")).requeue == Requeue.DONE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lookup_seconds", "failures"),
     [(4, []), (5, []), (0, [None, OVERLOAD] * 1000)],

@@ -140,6 +140,7 @@ async def check_history(clusters, seed):
     assert [request for request in management.requests if request.plural == "nodes"] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(SEEDS))
 async def test_machine_is_released_only_and_always_after_its_drain(seed):
     """When pods block or hang, requests fail, the operator restarts and Nodes are deleted or replaced, it should keep a

@@ -241,6 +241,7 @@ async def test_controllers_reconcile_after_an_unused_informer_is_removed(server:
     assert {"shop/a", "shop/b"} <= {*calls}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.long
 async def test_repeated_add_and_remove_leaks_nothing(server: FakeApiServer, registry: CollectorRegistry) -> None:
     """When informers are added to and removed from a factory 1,000 times, the factory should leak no asyncio tasks,

@@ -96,6 +96,7 @@ async def test_collection_that_has_grown_is_relisted_in_pages(server):
     assert limits(server) == [500, None, pytest.approx(125, abs=25)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "recovers"), [(seed, seed >= 30) for seed in range(42)])
 async def test_random_slow_lists_deliver_every_object(server, seed, recovers):
     """When large pages break off, always or until the link recovers, the cache and the quarantine should together hold

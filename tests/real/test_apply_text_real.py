@@ -31,6 +31,7 @@ def chunks(text, size):
     return [text[start : start + size] for start in range(0, len(text), size)]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.one_client
 async def test_every_character_survives_between_spaces(round_trip):
     """When any Unicode character stands between spaces in a key and a value, `apply` should store both unchanged."""

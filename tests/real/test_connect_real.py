@@ -243,6 +243,7 @@ async def target_of_kubectl(flags: list[str], context: str | None) -> tuple[str,
     )
 
 
+@pytest.mark.exhaustive
 async def test_generated_kubeconfigs_resolve_as_in_kubectl(
     core: Cluster, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -216,6 +216,7 @@ async def test_drain_succeeds_wherever_kubectl_does_in_predefined_scenarios(
     await judge(core_kubeconfig, KNOWN, tmp_path)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [SEEDS[start : start + 24] for start in range(0, len(SEEDS), 24)], ids=str)
 async def test_drain_is_no_worse_than_kubectl_in_generated_scenarios(
     core_kubeconfig: Path, tmp_path: Path, seeds: range

@@ -186,6 +186,7 @@ async def read_change_write(cluster: Cluster, resource: Resource, model: type, n
     return sum(found)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", KINDS)
 async def test_generated_classes_read_and_write_objects_without_loss(
     crd: Cluster, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

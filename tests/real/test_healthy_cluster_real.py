@@ -161,6 +161,7 @@ def batches(lines: list[str]) -> Iterator[str]:
     return ("\n".join(f"2030-01-31T12:00:00Z {line}" for line, _ in log) for log in logs)
 
 
+@pytest.mark.exhaustive
 async def test_valid_objects_are_never_blamed_for_an_error(
     server: OwnServer, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -140,7 +140,14 @@ async def fields_and_pods(place: Place, season: str) -> dict[tuple[str, str], st
 
 @pytest.mark.usefixtures("realapi_cluster")
 @pytest.mark.parametrize("last", ["rollback", "upgrade"])
-@pytest.mark.parametrize("release", ["bcac8368", "875d6445", "ebb4334f"], ids=["0.10.15", "0.11.1", "0.12.0"])
+@pytest.mark.parametrize(
+    "release",
+    [
+        pytest.param("bcac8368", id="0.10.15", marks=pytest.mark.exhaustive),
+        pytest.param("875d6445", id="0.11.1", marks=pytest.mark.exhaustive),
+        pytest.param("ebb4334f", id="0.12.0"),
+    ],
+)
 async def test_upgrade_and_rollback_lose_no_field_and_restart_no_pod(
     core: Cluster, place: Place, tmp_path: Path, release, last
 ):

@@ -9,6 +9,7 @@ from tests.controller.writes.second_client import VERBS, Interleaving
 from tests.controller.writes.test_no_write_is_lost import holding_events
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "4"))))
 async def test_second_clients_data_survives_every_verb(server, seed):
     """When a second client writes between any two requests of a reconcile, and the caches lag at times, its objects,
