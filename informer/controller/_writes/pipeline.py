@@ -89,7 +89,9 @@ async def _send_as_own_change(verb: Verb, attempt: Attempt) -> KubeObject | None
     key = verb.key
     base = attempt.comparable_base
     may_be_decoded = base is not None and reconcile.observed.may_be_decoded(verb.resource, base)
-    change = OwnChange(attempt.body, base, may_be_decoded, attempt.has_precondition, verb.apply_manager)
+    change = OwnChange(
+        attempt.body, base, may_be_decoded, attempt.has_precondition, verb.apply_manager, verb.operations
+    )
     reconcile.own_changes.add(verb.resource, key, change)
     last_written = reconcile.written_version(verb.resource, key)
     try:

@@ -608,3 +608,34 @@ async def test_own_duplicate_item_can_be_undone(server, operations):
 
     await once(server, act)
     assert items_of(server) == ["-v", "-v"]
+
+
+async def test_removal_just_before_a_json_patch_is_not_undone(server):
+    """When another client removes an item just before a JSON Patch of an object that no informer caches, a patch that
+    is built from the first read should not put that item back.
+    """
+
+    async def act(_, context):
+        await context.get(POOLS, "a")
+        set_items(server, [], resource=POOLS)
+        await context.json_patch(POOLS, "a", [{"op": "add", "path": "/spec/items/-", "value": "mine"}])
+        await context.patch_object(POOLS, "a", {"spec": {"items": ["old", "mine", "new"]}})
+
+    with pytest.raises(ApiError, match="409.*would undo"):
+        await once(server, act)
+    assert items_of(server, resource=POOLS) == ["mine"]
+
+
+async def test_json_patches_of_an_uncached_object_can_be_undone(server):
+    """When JSON Patches add and remove items of an object that no informer caches, a patch should restore the list."""
+
+    async def act(_, context):
+        await context.get(POOLS, "a")
+        for name in ("first", "second"):
+            await context.json_patch(POOLS, "a", [{"op": "add", "path": "/spec/items/-", "value": name}])
+        removal = [{"op": "test", "path": "/spec/items/0", "value": "old"}, {"op": "remove", "path": "/spec/items/0"}]
+        await context.json_patch(POOLS, "a", removal)
+        await context.patch_object(POOLS, "a", {"spec": {"items": ["old"]}})
+
+    await once(server, act)
+    assert items_of(server, resource=POOLS) == ["old"]

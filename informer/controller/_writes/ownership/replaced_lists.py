@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
+from informer._codec.json_patch import PatchError, json_patch
 from informer._codec.raw_json import decode_json
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
@@ -153,13 +154,18 @@ def _with_own_changes(
             continue
         base = change.whole_base.to_dict() if change.whole_base else None
         result = change.after.to_dict() if change.after else now
+        is_exact = bool(base and change.after and change.has_precondition)
+        predicted = _predict(change, previous) if change.operations and not is_exact else None
         for path in written:
             before = expected[path] if base is None else _items(base, path)
             after = _items(result, path)
             added, removed = after - before, before - after
-            if not (base and change.after and change.has_precondition):
+            if not is_exact:
                 # The difference may include another client's change, so count only what the attempt has asked for.
                 sent = _items(change.fields, path)
+                if predicted is not None and not isinstance(_value_at(change.fields, path), list):
+                    # The JSON Patch had no base, so we take its effect on the last state that the caller received.
+                    sent = before + _items(predicted, path) - _items(previous, path)
                 added_as_sent = added & (sent - before)  # a list may have an item several times
                 added = added_as_sent + matcher.defaulted(added - added_as_sent, sent, stored=after)
                 removed &= before - sent
@@ -168,8 +174,17 @@ def _with_own_changes(
                     earlier = base if base and entries(base) else previous  # an informer may strip managedFields
                     removed = _removed_by_apply(removed, change.apply_manager, earlier, result, path)
             expected[path] = expected[path] - removed + added
-        previous = result
+        if change.after:
+            previous = result
     return expected
+
+
+def _predict(change: OwnChange, content: Any) -> Any:
+    """Return a state after a JSON Patch. If the patch fails on it, return it unchanged, so that no change is ours."""
+    try:
+        return json_patch(content, change.operations)
+    except PatchError:
+        return content
 
 
 def _removed_by_apply(vanished: _Items, manager: str, earlier: Any, result: Any, path: Path) -> _Items:

@@ -5,6 +5,7 @@ from typing import Any
 
 from attrs import define
 
+from informer._codec.json_patch import Operation
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer._core.versions import is_older
@@ -22,6 +23,7 @@ class OwnChange:
         may_be_decoded: An informer's `decode` may have left fields out of `base`.
         has_precondition: The server accepts the attempt only if `base` is still the stored state.
         apply_manager: The field manager of a server-side apply. Empty for any other write.
+        operations: The operations of a JSON Patch. If `base` cannot predict their result, `fields` has no values.
         after: The response. None until there is one, and if the attempt has failed.
     """
 
@@ -30,6 +32,7 @@ class OwnChange:
     may_be_decoded: bool
     has_precondition: bool
     apply_manager: str
+    operations: Sequence[Operation]
     after: KubeObject | None = None
 
     @property

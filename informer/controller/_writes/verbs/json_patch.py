@@ -47,6 +47,7 @@ class _JsonPatch(MergePatch):
         super().__init__(reconcile, resource, key, {})
         self.digest = hash((self.subresource, canonical_json(operations.items)))
         self.guessed_keys = operations.guessed_keys
+        self.operations = operations.items
 
     # ------------------------------------------------------------------ predicting the result
 
