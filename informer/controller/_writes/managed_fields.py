@@ -201,6 +201,9 @@ class StepLookup:
 
 type _Positions = dict[Hashable, list[int]]
 
+_MAX_KEY_SETS = 8
+"""How many sets of merge keys count in one list. A real list has few, but whoever can write an object can forge steps."""
+
 
 class ListIndex:
     """Finds the items of one list that `k:` and `v:` steps select, without scanning the list for each step."""
@@ -208,29 +211,35 @@ class ListIndex:
     def __init__(self, items: list[Any]) -> None:
         self._items = items
         self._by_value: _Positions | None = None
-        # For each tuple of merge key names: the items grouped by which of those keys they have, then by their values.
-        self._by_keys: dict[tuple[str, ...], dict[tuple[str, ...], _Positions]] = {}
-        self._found: dict[str, list[int]] = {}
+        # For each set of merge key names: the items grouped by which of those keys they have, then by their values.
+        self._by_keys: dict[frozenset[str], dict[tuple[str, ...], _Positions]] = {}
+        self._found: dict[str, list[list[int]]] = {}
 
     def first(self, step: str) -> Any:
         """Return the first item that a step selects, or None."""
-        positions = self._positions(step)
-        return self._items[min(positions)] if positions else None
+        groups = self._groups(step)
+        return self._items[min(positions[0] for positions in groups)] if groups else None
 
     def items_in(self, steps: Iterable[str]) -> list[tuple[str, Any]]:
-        """Return each item that one of the steps selects, paired with that step, in the order of the list."""
-        found = [(position, step) for step in steps for position in self._positions(step)]
+        """Return each item that one of the steps selects, paired with that step, in the order of the list.
+
+        If steps differ only in keys that an item lacks, that item is paired with the last of them.
+        """
+        groups = {id(positions): (positions, step) for step in steps for positions in self._groups(step)}
+        found = [(position, step) for positions, step in groups.values() for position in positions]
         found.sort(key=lambda pair: pair[0])
         return [(step, self._items[position]) for position, step in found]
 
-    def _positions(self, step: str) -> list[int]:
+    def _groups(self, step: str) -> list[list[int]]:
+        """Return the positions that a step selects. They stay in the index's own lists, which many steps may share."""
         if step not in self._found:
             if step.startswith("k:"):
-                self._found[step] = self._with_keys(_decode_step(step))
+                groups = self._with_keys(_decode_step(step))
             elif step.startswith("v:"):
-                self._found[step] = self._with_value(_decode_step(step))
+                groups = [self._with_value(_decode_step(step))]
             else:
                 return []
+            self._found[step] = [positions for positions in groups if positions]
         return self._found[step]
 
     def _with_value(self, value: Any) -> list[int]:
@@ -240,25 +249,26 @@ class ListIndex:
                 self._by_value.setdefault(_hashable(item), []).append(position)
         return self._by_value.get(_hashable(value), [])
 
-    def _with_keys(self, keys: Mapping[str, Any]) -> list[int]:
+    def _with_keys(self, keys: Mapping[str, Any]) -> list[list[int]]:
         """Return the positions of the items that match on every merge key that they have.
 
         An item may lack a merge key, because a body can omit a key that has a default, such as the protocol of a port.
         """
-        names = tuple(keys)
-        if names not in self._by_keys:
+        names = frozenset(keys)
+        if names not in self._by_keys and len(self._by_keys) < _MAX_KEY_SETS:
             self._by_keys[names] = self._group_by(names)
         return [
-            position
-            for present, positions in self._by_keys[names].items()
-            for position in positions.get(tuple(_hashable(keys[name]) for name in present), ())
+            positions.get(tuple(_hashable(keys[name]) for name in present), [])
+            for present, positions in self._by_keys.get(names, {}).items()
         ]
 
-    def _group_by(self, names: tuple[str, ...]) -> dict[tuple[str, ...], _Positions]:
+    def _group_by(self, names: frozenset[str]) -> dict[tuple[str, ...], _Positions]:
         groups: dict[tuple[str, ...], _Positions] = {}
         for position, item in enumerate(self._items):
-            if isinstance(item, dict):
-                present = tuple(name for name in names if name in item)
+            if not isinstance(item, dict):
+                continue
+            present = tuple(sorted(names.intersection(item)))
+            if present in groups or len(groups) < _MAX_KEY_SETS:
                 values = tuple(_hashable(item[name]) for name in present)
                 groups.setdefault(present, {}).setdefault(values, []).append(position)
         return groups

@@ -92,6 +92,9 @@ async def _send_as_own_change(verb: Verb, attempt: Attempt) -> KubeObject | None
     change = OwnChange(
         attempt.body, base, may_be_decoded, attempt.has_precondition, verb.apply_manager, verb.operations
     )
+    seen = reconcile.observed.last_seen(verb.resource, key) if verb.operations else None
+    if isinstance(seen, KubeObject) and reconcile.observed.is_whole(verb.resource, seen):
+        change.seen = seen
     reconcile.own_changes.add(verb.resource, key, change)
     last_written = reconcile.written_version(verb.resource, key)
     try:

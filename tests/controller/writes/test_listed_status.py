@@ -3,12 +3,14 @@
 import asyncio
 from contextlib import nullcontext
 from typing import Any
+from unittest import mock
 
 import pytest
 from attrs import Factory, define, evolve
 
 from informer import ApiError
 from informer.controller import Condition
+from informer.controller._writes.encode import instances
 from informer.testing import match
 from tests.controller.operating import WEBSITES, once, website
 from tests.controller.writes.stepping import BROKEN
@@ -134,3 +136,22 @@ async def test_own_write_is_set_back(server, run, first):
         await patch_status(context, status)
 
     assert await run(act) == (1, "old", ["Old"])
+
+
+async def test_state_from_both_a_lister_and_get_is_one_candidate(server):
+    """When a lister and `get` return the same state, a status patch should not compare the two, which is costly."""
+    server.add_resource(POOLS)
+    server.create(POOLS, website("b"))
+    set_status(server, size=1)
+    server.create(WEBSITES, website())
+    informers = []
+
+    async def reconcile(_, context):
+        informers[0].lister.get("shop/b")
+        pool = await context.get(POOLS, "b", model=Pool)
+        with mock.patch.object(instances, "_instance_ids", wraps=instances._instance_ids) as compare:
+            await patch_status(context, evolve(pool.status, size=2))
+        compare.assert_not_called()
+
+    await once(server, reconcile, lambda manager, _: informers.append(manager.factory.informer(POOLS, model=Pool)))
+    assert server.get(POOLS, "b", namespace="shop")["status"]["size"] == 2

@@ -639,3 +639,21 @@ async def test_json_patches_of_an_uncached_object_can_be_undone(server):
 
     await once(server, act)
     assert items_of(server, resource=POOLS) == ["old"]
+
+
+async def test_json_patch_that_tests_an_earlier_write_can_be_undone(server):
+    """When a JSON Patch of an uncached object tests a field that the reconcile has set, a patch should restore its list."""
+
+    async def act(_, context):
+        await context.get(POOLS, "a")
+        await context.patch_object(POOLS, "a", {"spec": {"phase": "new"}})
+        removal = [
+            {"op": "test", "path": "/spec/phase", "value": "new"},
+            {"op": "test", "path": "/spec/items/0", "value": "old"},
+            {"op": "remove", "path": "/spec/items/0"},
+        ]
+        await context.json_patch(POOLS, "a", removal)
+        await context.patch_object(POOLS, "a", {"spec": {"items": ["old"]}})
+
+    await once(server, act)
+    assert items_of(server, resource=POOLS) == ["old"]

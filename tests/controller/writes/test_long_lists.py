@@ -16,6 +16,12 @@ WORK = {
     "take": lambda obj, _: transfers.take_same_names(obj, "new", ["ours"], "v2"),
     "blame": lambda obj, body: managers_of(obj, ("items", len(body["items"]) - 1)),
 }
+FORGED = {
+    "a key that no item has": lambda names: {f'k:{{"other":"{name}"}}': {} for name in names},
+    "other keys in each step": lambda names: {f'k:{{"{name}":1}}': {} for name in names},
+    "one step for all items": lambda names: {'k:{"same":1}': {f"f:{name}": {} for name in names}},
+}
+"""Steps that the server never writes, but accepts from any client that may change the object."""
 
 
 def calls(work, kind: str, length: int) -> int:
@@ -23,8 +29,10 @@ def calls(work, kind: str, length: int) -> int:
     if kind == "map":
         items = [{"name": name, "value": "1"} for name in names]
         fields = {f'k:{{"name":"{name}"}}': {".": {}, "f:name": {}, "f:value": {}} for name in names}
-    else:
+    elif kind == "set":
         items, fields = names, {f'v:"{name}"': {} for name in names}
+    else:
+        items, fields = [{"name": name, "same": 1} for name in names], FORGED[kind](names)
     entry = {"manager": "ours", "operation": "Apply", "apiVersion": "v1", "fieldsV1": {"f:items": fields}}
     obj = KubeObject.parse(json.dumps({"metadata": {"name": "a", "managedFields": [entry]}, "items": items}).encode())
     events = []
@@ -33,11 +41,11 @@ def calls(work, kind: str, length: int) -> int:
         result = work(obj, {"metadata": {"name": "a"}, "items": items})
     finally:
         sys.setprofile(None)
-    assert result
+    assert result or kind in FORGED
     return len(events)
 
 
-@pytest.mark.parametrize("kind", ["map", "set"])
+@pytest.mark.parametrize("kind", ["map", "set", *FORGED])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
 def test_cost_grows_linearly_with_the_list_length(work, kind):
     """When a list in an applied object has 600 items instead of 60, processing its managedFields should take at most

@@ -183,7 +183,10 @@ def _stored_status(reconcile: ReconcileWriter, resource: Resource, key: str) -> 
     if is_unchanged and not stored.is_current and not reconcile.baselines.has_status_updates(resource, key):
         return stored  # the cache may lack an earlier reconcile's write, which an unchanged field is meant to undo
     baselines = reconcile.baselines.of_listed(resource, key, listed)
-    return stored._replace(baselines=[*stored.baselines, *baselines], reads=[*stored.reads, *baselines])
+    candidates = [*stored.baselines, *baselines]
+    if stored.baselines and len({one.read.resource_version for one in candidates}) == 1:
+        candidates = [*stored.baselines]  # a `get` has read the same state, and choosing between reads is costly
+    return stored._replace(baselines=candidates, reads=[*stored.reads, *baselines])
 
 
 def _is_current(reconcile: ReconcileWriter, resource: Resource, state: KubeObject) -> bool:

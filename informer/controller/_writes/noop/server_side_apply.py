@@ -59,7 +59,9 @@ def _leaves(owned: Mapping[str, Any], all_fields: list[Any], value: Any, path: s
         return
     if isinstance(value, list):
         index = ListIndex(value)
-        children = [(step, index.first(step)) for step, _ in index.items_in(owned)]
+        steps = [step for step, _ in index.items_in(owned)]
+        yield path, len(steps), False  # a step may select several items, but its subtree is visited only once
+        children = [(step, index.first(step)) for step in dict.fromkeys(steps)]
     else:
         fields = value if isinstance(value, dict) else {}
         children = [(step, fields.get(step[2:]) if step.startswith("f:") else None) for step in sorted(owned)]

@@ -155,7 +155,8 @@ def _with_own_changes(
         base = change.whole_base.to_dict() if change.whole_base else None
         result = change.after.to_dict() if change.after else now
         is_exact = bool(base and change.after and change.has_precondition)
-        predicted = _predict(change, previous) if change.operations and not is_exact else None
+        seen = change.seen.to_dict() if change.seen and not is_exact else previous
+        predicted = _predict(change, seen) if change.operations and not is_exact else None
         for path in written:
             before = expected[path] if base is None else _items(base, path)
             after = _items(result, path)
@@ -165,7 +166,7 @@ def _with_own_changes(
                 sent = _items(change.fields, path)
                 if predicted is not None and not isinstance(_value_at(change.fields, path), list):
                     # The JSON Patch had no base, so we take its effect on the last state that the caller received.
-                    sent = before + _items(predicted, path) - _items(previous, path)
+                    sent = before + _items(predicted, path) - _items(seen, path)
                 added_as_sent = added & (sent - before)  # a list may have an item several times
                 added = added_as_sent + matcher.defaulted(added - added_as_sent, sent, stored=after)
                 removed &= before - sent

@@ -25,6 +25,7 @@ class OwnChange:
         apply_manager: The field manager of a server-side apply. Empty for any other write.
         operations: The operations of a JSON Patch. If `base` cannot predict their result, `fields` has no values.
         after: The response. None until there is one, and if the attempt has failed.
+        seen: For a JSON Patch, the last whole state that the caller had received, to which its operations refer.
     """
 
     fields: Mapping[str, Any]
@@ -34,6 +35,7 @@ class OwnChange:
     apply_manager: str
     operations: Sequence[Operation]
     after: KubeObject | None = None
+    seen: KubeObject | None = None
 
     @property
     def whole_base(self) -> KubeObject | None:
