@@ -5,7 +5,7 @@
 - a fifth of each test's cases, such as its seeds, clients and servers, and at least one;
 - a tenth of each program's scenes, unless INFORMER_TEST_SCENE selects them;
 - every case of the tests in `GATES`;
-- no case that is marked `exhaustive`.
+- but no case that is marked `exhaustive`, even there.
 """
 
 import hashlib
@@ -24,9 +24,15 @@ def is_sampled(item):
     return any(map(item.get_closest_marker, ["long", "real"])) and not item.nodeid.startswith(GATES)
 
 
+def may_be_skipped(item):
+    """Return whether a case needs something optional, such as the official client or the API server of 1.20."""
+    needs_old_server = "old" in item.name.partition("[")[2].removesuffix("]").split("-")
+    return needs_old_server or any(mark.args[0] for mark in item.iter_markers("skipif"))
+
+
 def rank(item):
-    """Order the cases as if at random, but alike in every process, and whichever other cases exist."""
-    return hashlib.sha256(item.nodeid.encode()).digest()
+    """Put the cases that can run first, and otherwise order them as if at random, but alike in every process."""
+    return may_be_skipped(item), hashlib.sha256(item.nodeid.encode()).digest()
 
 
 @pytest.hookimpl(trylast=True)  # after tests/real/conftest.py has set its marker, and after `-m` and `-k`

@@ -25,8 +25,11 @@ def test_long(case): ...
 @pytest.mark.real
 def test_real(case): ...
 
+missing = pytest.mark.skipif(True, reason="not installed")
+
 @pytest.mark.long
-def test_single(): ...
+@pytest.mark.parametrize("case", ["old", *(pytest.param(n, marks=missing) for n in range(3)), "runnable"])
+def test_few(case): ...
 
 @pytest.mark.long
 @pytest.mark.exhaustive
@@ -69,6 +72,7 @@ def test_sample_keeps_every_quick_test_and_every_gate(tmp_path):
     def counts(folder):
         return Counter(line.partition("::")[2].partition("[")[0] for line in sample if folder in line)
 
-    assert counts("other") == {"test_quick": 10, "test_long": 2, "test_real": 2, "test_single": 1}
-    assert counts("released") == {"test_quick": 10, "test_long": 10, "test_real": 10, "test_single": 1}
+    assert counts("other") == {"test_quick": 10, "test_long": 2, "test_real": 2, "test_few": 1}
+    assert counts("released") == {"test_quick": 10, "test_long": 10, "test_real": 10, "test_few": 5}
+    assert "tests/other/test_it.py::test_few[runnable]" in sample
     assert collect(tmp_path, hash_seed="2") == sample

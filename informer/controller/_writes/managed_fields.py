@@ -223,7 +223,7 @@ class ListIndex:
     def items_in(self, steps: Iterable[str]) -> list[tuple[str, Any]]:
         """Return each item that one of the steps selects, paired with that step, in the order of the list.
 
-        If steps differ only in keys that an item lacks, that item is paired with the last of them.
+        If steps differ only in the values of keys that an item lacks, that item is paired with the last of them.
         """
         groups = {id(positions): (positions, step) for step in steps for positions in self._groups(step)}
         found = [(position, step) for positions, step in groups.values() for position in positions]
