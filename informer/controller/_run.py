@@ -18,6 +18,8 @@ _log = logging.getLogger("informer.controller")
 
 SEEN_SECONDS = 10.0
 """How long the next reconcile of a key waits at most for the caches to see the writes of the previous one."""
+_STEP_SECONDS = 0.25
+"""That wait is timed in steps, so that a block of the event loop, in which no event is read, counts as only one step."""
 _CANCELLED_SECONDS = 5.0
 """If a cancelled reconcile is still running after this time, an error is logged."""
 
@@ -80,6 +82,7 @@ class Run:
         self._awaits = ""  # set at the timeout
         self._skips_caches = False
         self._unseen: asyncio.Timeout | None = None  # set only during `wait_for_caches`
+        self._next_step: asyncio.Handle  # likewise
 
     def _on_end(self, task: asyncio.Future[Requeue | None]) -> None:
         # asyncio logs an exception that nobody retrieves, with its message, which may quote a Secret. The worker cannot
@@ -144,11 +147,9 @@ class Run:
         await self.writes.calls.finish()
         if not self.writes.writes:
             return
-        # A write that has not arrived halfway through suggests a dead watch connection. The idle timeout would notice
-        # that only after 75 s, and every reconcile would read a stale cache until then.
-        halfway = asyncio.get_running_loop().call_later(SEEN_SECONDS / 2, self._reconnect, informers)
+        self._time_wait(informers, 0.0)
         try:
-            async with asyncio.timeout(0.0 if self._skips_caches else SEEN_SECONDS) as self._unseen:
+            async with asyncio.timeout(0.0 if self._skips_caches else None) as self._unseen:
                 for informer in informers:
                     await wait_until_seen(informer, self.writes.writes)
                 self.writes.observed.on_caches_have(self.writes.writes)
@@ -160,8 +161,19 @@ class Run:
                 text = "%s: the caches have not seen what was written for %s within %g s; going on without"
                 _log.warning(text, self._name, self.writes.key, SEEN_SECONDS)
         finally:
-            halfway.cancel()
+            self._next_step.cancel()
             self._unseen = None
+
+    def _time_wait(self, informers: Sequence[SharedInformer[Any]], waited_seconds: float) -> None:
+        """Do what is due after this time of waiting for the caches, and schedule the next step."""
+        loop = asyncio.get_running_loop()
+        self._next_step = loop.call_later(_STEP_SECONDS, self._time_wait, informers, waited_seconds + _STEP_SECONDS)
+        # A write that has not arrived halfway through suggests a dead watch connection. The idle timeout would notice
+        # that only after 75 s, and every reconcile would read a stale cache until then.
+        if waited_seconds == SEEN_SECONDS / 2:
+            self._reconnect(informers)
+        if waited_seconds >= SEEN_SECONDS:
+            self._end_wait()
 
     def _reconnect(self, informers: Sequence[SharedInformer[Any]]) -> None:
         """Reopen the watches of the written resources if they have been silent."""
@@ -173,6 +185,9 @@ class Run:
     def skip_caches(self) -> None:
         """Stop waiting for the caches, because the controller is shutting down. This also affects a later wait."""
         self._skips_caches = True
+        self._end_wait()
+
+    def _end_wait(self) -> None:
         if self._unseen is not None and not self._unseen.expired():
             self._unseen.reschedule(self._clock())
 

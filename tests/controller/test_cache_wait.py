@@ -7,6 +7,7 @@ from kubernetes_asyncio.client import CoreV1Api
 
 from eviction import Requeue
 from informer import Resource
+from informer.testing import match
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, config_map, lag_watches
 
@@ -107,3 +108,36 @@ async def test_next_reconcile_waits_for_a_v1pod_whose_metadata_matches_the_selec
             context.wrote(PODS, await CoreV1Api(api).create_namespaced_pod("shop", POD))
 
     assert await seconds_waited(server, PODS, create, **options) == expected
+
+
+@pytest.mark.parametrize("blocks", [[11], [5.5, 5.5]], ids=str)
+async def test_time_in_which_the_loop_is_blocked_does_not_end_the_wait(server, blocks, caplog):
+    """When the event loop is blocked for longer than the wait for the caches lasts, before the event of a write to a
+    large object has been read, the next reconcile should still see that write.
+    """
+    server.create(CONFIG_MAPS, config_map(namespace="shop") | {"data": {"large": "x" * 300_000}})
+    loop, seen = asyncio.get_running_loop(), []
+
+    async def block_before_the_event(data, send):
+        if b'"written"' in data:
+            await asyncio.sleep(0.01)  # The reconcile has ended by now.
+            for seconds in blocks:
+                loop._jump(seconds)
+                await asyncio.sleep(0)
+        await send(data)
+
+    async def fault(exchange, proceed):
+        exchange._filters.append(block_before_the_event)
+        await proceed()
+
+    async def reconcile(obj, context):
+        seen.append("written" in obj["data"])
+        await context.patch({"data": {"written": "yes"}})
+        return Requeue.NOW if len(seen) == 1 else None
+
+    server.faults.add(match("watch", CONFIG_MAPS), fault, times=None)
+    async with managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(CONFIG_MAPS), reconcile)
+        await asyncio.sleep(30)
+    assert seen[:2] == [False, True]
+    assert "have not seen" not in caplog.text
