@@ -248,7 +248,7 @@ class LoopThread[Value]:
         self._entering = asyncio.current_task()
         self._loop = asyncio.get_running_loop()
         self._loop.set_default_executor(ThreadPerJob())
-        if _threads_are_greenlets():
+        if threads_are_greenlets():
             _wake_for_other_greenlets(self._loop)
         lengthen_slices()
         if self._closed:  # `close` came before there was a loop to post to
@@ -264,7 +264,7 @@ class LoopThread[Value]:
                 await asyncio.gather(*self._tasks, return_exceptions=True)
         finally:
             asyncio.set_event_loop(None)  # Under gevent, the program's own code would otherwise get the closed loop.
-            _abort_connections(self._loop)
+            abort_connections(self._loop)
 
     def _begin(self, call: _Call[Any]) -> None:
         if self._closing.is_set():
@@ -348,7 +348,7 @@ def wait_for_thread(thread: threading.Thread, deadline: float) -> bool:
     return True
 
 
-def _abort_connections(loop: asyncio.AbstractEventLoop) -> None:
+def abort_connections(loop: asyncio.AbstractEventLoop) -> None:
     """Close the sockets that are still open when the loop is about to end.
 
     Closing a TLS connection takes a round trip, which aiohttp does not wait for. asyncio has no public list of
@@ -358,7 +358,8 @@ def _abort_connections(loop: asyncio.AbstractEventLoop) -> None:
         transport.abort()
 
 
-def _threads_are_greenlets() -> bool:
+def threads_are_greenlets() -> bool:
+    """Return whether gevent has replaced threads with greenlets, which cannot interrupt each other."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and monkey.is_module_patched("threading")
 

@@ -8,7 +8,8 @@ from informer._core.public_names import publish_exceptions as _publish_exception
 from informer.controller._context import Context
 from informer.controller._controller import Controller
 from informer.controller._failures import RetryError, TerminalError
-from informer.controller._leaderelection.elector import LeaderElector, Leadership, NotLeaderError
+from informer.controller._leaderelection.elector import LeaderElector
+from informer.controller._leaderelection.leadership import Leadership, NotLeaderError
 from informer.controller._log_filter import ReconcileFields
 from informer.controller._manager import Manager
 from informer.controller._singleton import Singleton

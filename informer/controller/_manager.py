@@ -41,7 +41,9 @@ from informer.controller._controller import Controller, Reconcile
 from informer.controller._endpoints import serving
 from informer.controller._gate import Gate
 from informer.controller._leader_task import LeaderTask
-from informer.controller._leaderelection.elector import LeaderElector, Leadership, has_ended
+from informer.controller._leaderelection.elector import LeaderElector
+from informer.controller._leaderelection.leadership import ElectedLeadership, Leadership, has_ended
+from informer.controller._leaderelection.thread_calls import ThreadCalls
 from informer.controller._metrics import ControllerMetrics, count_leader, families_of, observing_manager, write_counter
 from informer.controller._names import function_name, require_field_manager, require_lease_name
 from informer.controller._runner import Runner
@@ -115,8 +117,9 @@ class Manager:
             kubelet cannot probe a pod's own loopback address, so keep the default in an ordinary pod. With
             `hostNetwork` it can, if you also set each probe's `httpGet.host`.
         port: The port on which `/livez`, `/readyz` and `/metrics` are served, or None for no HTTP server.
-        grace_period: The number of seconds that reconciles may take to finish after SIGTERM or `stop()`. Keep it
-            below the pod's `terminationGracePeriodSeconds`, which is 30 by default.
+        grace_period: The number of seconds that reconciles, and an elected leader's calls of `asyncio.to_thread`, may
+            take to finish after SIGTERM or `stop()`. Keep it below the pod's `terminationGracePeriodSeconds`, which is
+            30 by default.
         options: The options for all informers. Their `registry` also receives the controllers' metrics, and defaults
             to prometheus-client's global registry.
         handle_signals: Whether SIGTERM and Ctrl-C make `run()` shut down gracefully. A second signal then terminates
@@ -183,6 +186,7 @@ class Manager:
         self._gate = Gate(name, self._awaited_informers, self._controllers.values())
         self._working: dict[Runner, asyncio.Task[None]] = {}
         self._writer: Writer | None = None  # Set while this process is the leader.
+        self._thread_calls = ThreadCalls()  # Replaced by those of the term.
         self._body_cancelled = False
         self._was_run = False
 
@@ -279,7 +283,7 @@ class Manager:
 
     async def _connect(self) -> Transport:
         # Lazy is not the default. Under a CPU limit and without cached bytecode, importing kubernetes-asyncio in a
-        # reconcile blocks the event loop for long enough that the leader loses its Lease.
+        # reconcile blocks the event loop for many seconds.
         sender, create_api_client = await self._stack.enter_async_context(open_lazy_client())
         return LazyTransport(sender, create_api_client, create_now=not self._lazy_api)
 
@@ -624,9 +628,12 @@ class Manager:
             until=self._gate.wait, gives_way=self._gate.is_incomplete, on_reconnect=self._end_backoffs
         )
         async with elector.lead() as leadership:
+            if isinstance(leadership, ElectedLeadership):  # A subclass of the elector may yield its own.
+                self._thread_calls = leadership.thread_calls
             self._end_backoffs()
             async with self._gate.catching_up():
                 await self._work(leadership)
+            await self._thread_calls.wait()
 
     def _end_backoffs(self) -> None:
         """Make failing informers retry now, because the elector has found that the API server is reachable.
@@ -698,11 +705,13 @@ class Manager:
     def _begin(self, controller: Runner) -> None:
         if self._group is not None and self._writer is not None and not self._stopping.is_set():
             running = self._run_controller(controller, self._writer)
-            self._working[controller] = self._group.create_task(running, name=f"controller {controller.name}")
+            with self._thread_calls.collecting():  # After `start()`, the caller is outside the term.
+                self._working[controller] = self._group.create_task(running, name=f"controller {controller.name}")
 
     def _begin_task(self, task: LeaderTask) -> None:
         if self._group is not None and self._writer is not None and not self._stopping.is_set():
-            self._group.create_task(self._run_task(task, self._writer.leadership), name=f"task {task.name}")
+            with self._thread_calls.collecting():
+                self._group.create_task(self._run_task(task, self._writer.leadership), name=f"task {task.name}")
 
     async def _run_task(self, task: LeaderTask, leadership: Leadership) -> None:
         with families_of(self._registry).observing(f"task {task.name}", task.gauges):

@@ -12,7 +12,7 @@ from informer._core.errors import (
     message_of,
 )
 from informer.controller._failures import TerminalError, is_expected, is_namespace_terminating, is_race
-from informer.controller._leaderelection.elector import NotLeaderError, has_ended
+from informer.controller._leaderelection.leadership import NotLeaderError, has_ended
 from informer.controller._metrics import ControllerMetrics
 from informer.controller._run import RunTimeoutError
 from informer.controller._workqueue import WorkItem

@@ -14,7 +14,7 @@ INFORMER_TEST_NODES_IN_MANIFESTS
 
 The three commands are optional. A test that needs a missing command is skipped.
 
-The tests take about six minutes, and have been run on two kubelets of 1.34 with containerd. This setup with Docker and
+The tests take about a quarter of an hour, and have been run on two kubelets of 1.34 with containerd. This setup with Docker and
 kind is an untested example:
 
     kind create cluster --config - <<END

@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+from datetime import datetime
 from functools import partial
+from pathlib import Path
 
 import pytest
 import yaml
@@ -18,6 +20,7 @@ from tests.nodes.scene import KILLED, Object, Scene, eventually, terminations
 pytestmark = pytest.mark.real
 
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
+BLOCKING_OPERATOR = Path(__file__).with_name("blocking_operator.py").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -71,12 +74,15 @@ def holder(lease: Object) -> str:
 
 async def reconciles(scene: Scene, website: str) -> None:
     """Create a Website, and wait until the operator has written its ConfigMap."""
+    await scene.create(WEBSITES, website, spec={"domain": f"{website}.example"})
+    await wait_for_config_map(scene, website)
 
+
+async def wait_for_config_map(scene: Scene, website: str) -> None:
     async def written() -> bool:
         found = (await scene.cluster.request("GET", CONFIG_MAPS.path(scene.namespace)))["items"]
         return any(config_map.get("data", {}).get("domain") == f"{website}.example" for config_map in found)
 
-    await scene.create(WEBSITES, website, spec={"domain": f"{website}.example"})
     await eventually(written)
 
 
@@ -146,3 +152,64 @@ async def test_pod_deleted_during_startup_exits_without_taking_the_lease(scene: 
         exit_code = (await terminations(events, pod))["operator"]["exitCode"]
     assert exit_code != KILLED
     assert await leases(scene) == []
+
+
+async def deploy_blocking_operator(scene: Scene, manifest: list[Object]) -> Object:
+    """Run two replicas of `blocking_operator.py` on a tenth of a core each, and return the leader's pod."""
+    (role,) = [obj for obj in manifest if obj["kind"] == "ClusterRole"]
+    policies = {"apiGroups": ["networking.k8s.io"], "resources": ["networkpolicies"], "verbs": ["*"]}
+    role["rules"] = [*role["rules"], policies]
+    container = manifest[-1]["spec"]["template"]["spec"]["containers"][0]
+    container["command"] = ["python", "-c", BLOCKING_OPERATOR, scene.namespace]
+    container["resources"]["limits"]["cpu"] = "100m"
+    pods = await deploy_two_replicas(scene, manifest)
+    await reconciles(scene, "before")
+    (lease,) = await leases(scene)
+    (leader,) = [pod for pod in pods if pod["metadata"]["name"] == holder(lease)]
+    return leader
+
+
+@pytest.mark.parametrize("how", ["sleeps", "computes", "applies"])
+async def test_blocking_object_restarts_no_pod(scene: Scene, manifest: list[Object], how: str) -> None:
+    """When one object blocks a throttled leader for 100 s, or makes it apply four huge objects, no pod should restart,
+    the leader should stay the same, and the next object should be reconciled afterwards.
+    """
+    leader = await deploy_blocking_operator(scene, manifest)
+    async with scene.recording(LEASES) as events:
+        await scene.create(WEBSITES, how, spec={"domain": f"{how}.example"})
+        await scene.wait_for_log(leader, f"{how} begins")
+        await scene.create(WEBSITES, "waiting", spec={"domain": "waiting.example"})
+        await scene.wait_for_log(leader, f"{how} ends")
+        await wait_for_config_map(scene, "waiting")
+        await reconciles(scene, "after")
+    assert {holder(event["object"]) for event in events} == {leader["metadata"]["name"]}
+    assert [pod["status"]["containerStatuses"][0]["restartCount"] for pod in await scene.pods()] == [0, 0]
+    if how != "applies":
+        log = await scene.kubectl("logs", leader["metadata"]["name"])
+        assert log.count(f"by the task 'reconcile {scene.namespace}/{how}', in reconcile (") == 2
+
+
+async def test_object_that_blocks_for_ever_ends_the_leader(scene: Scene, manifest: list[Object]) -> None:
+    """When one object blocks the leader for ever, the leader should end itself before the liveness probe kills it and
+    before the standby takes over.
+    """
+    leader = await deploy_blocking_operator(scene, manifest)
+    name = leader["metadata"]["name"]
+
+    async def exit_of_the_leader() -> Object | None:
+        (pod,) = [pod for pod in await scene.pods() if pod["metadata"]["name"] == name]
+        return pod["status"]["containerStatuses"][0]["lastState"].get("terminated")
+
+    async def next_terms() -> list[Object]:
+        return [lease["spec"] for lease in await leases(scene) if lease["spec"]["leaseTransitions"]]
+
+    await scene.create(WEBSITES, "hangs", spec={"domain": "hangs.example"})
+    await asyncio.sleep(100)
+    assert await next_terms() == []
+    ended = await eventually(exit_of_the_leader)
+    (term,) = await eventually(next_terms)
+    assert ended["exitCode"] == 1
+    assert datetime.fromisoformat(ended["finishedAt"]) < datetime.fromisoformat(term["acquireTime"])
+    last_line = (await scene.kubectl("logs", name, "--previous")).splitlines()[-1]
+    assert f"reconcile {scene.namespace}/hangs" in last_line
+    assert "this process ends" in last_line

@@ -13,6 +13,7 @@ import aiohttp
 
 from informer._client.connection.login import Login
 from informer._client.connection.session import Session, Source
+from informer._client.http.direct import Route
 from informer._client.http.tracebacks import without_credentials
 from informer._client.http.transport import SESSION_CLOSED, Request, Transport, without_user
 
@@ -84,6 +85,10 @@ class Sender(Transport):
         twin = copy.copy(self)
         twin.session = self.session.with_own_connections()
         return twin
+
+    def route(self) -> Route:
+        """Return the session's current credentials and route."""
+        return self.session.route(self._host, self._headers)
 
     async def close(self) -> None:
         """Close all connections."""

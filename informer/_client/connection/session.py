@@ -11,10 +11,12 @@ import aiohttp
 from yarl import URL
 
 from informer._client.connection.identity import Credentials
+from informer._client.connection.resolver import OwnThreadResolver
 from informer._client.connection.tls import NamingContext
 from informer._client.connection.tokens import basic
 from informer._client.http import redirects
 from informer._client.http.body import READ_AHEAD
+from informer._client.http.direct import Route
 from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 from informer._client.http.streaming import transport_of
 
@@ -72,7 +74,7 @@ class Session:
         self._max_connections = max_connections
         # kubernetes-asyncio's `Watch` needs a buffer that holds a whole object.
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=max_connections),
+            connector=aiohttp.TCPConnector(limit=max_connections, resolver=OwnThreadResolver()),
             read_bufsize=2 << 20,
             max_headers=MAX_HEADERS,
             max_field_size=MAX_HEADER_BYTES,
@@ -86,6 +88,10 @@ class Session:
     def with_own_connections(self) -> Session:
         """Return a session that shares the credentials, but has its own connection pool."""
         return Session(self._login, self._max_connections)
+
+    def route(self, host: str, headers: Mapping[str, str]) -> Route:
+        """Return what a request with these headers would carry now, without renewing the credentials."""
+        return Route(host, *self._headers_and_route(host, dict(headers)))
 
     async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
         """Send a request with the current credentials.
@@ -130,6 +136,16 @@ class Session:
     async def _send(
         self, method: str, url: str, given: dict[str, str], options: dict[str, Any]
     ) -> aiohttp.ClientResponse:
+        headers, route = self._headers_and_route(url, given)
+        if not redirects.is_ours():
+            return await self._session.request(method, url, headers=headers, **route | options)
+        arguments: dict[str, Any] = {**route, **options, "allow_redirects": False}
+        response = await self._session.request(method, url, headers=headers, **arguments)
+        redirects.refuse(response)
+        return response
+
+    def _headers_and_route(self, url: str, given: dict[str, str]) -> tuple[list[tuple[str, str]], dict[str, Any]]:
+        """Return all headers of a request, and aiohttp's arguments for TLS and the proxy."""
         login, headers = self._login, list(given.items())
         if login.credentials.authorization and not _has(given, "authorization"):
             headers.append(("Authorization", login.credentials.authorization))
@@ -152,12 +168,7 @@ class Session:
                 route["proxy_headers"] = {**login.proxy_headers, **password}
         else:  # Without TLS there is no tunnel, so the proxy reads the request itself.
             headers += login.proxy_headers.items()
-        if not redirects.is_ours():
-            return await self._session.request(method, url, headers=headers, **route | options)
-        arguments: dict[str, Any] = {**route, **options, "allow_redirects": False}
-        response = await self._session.request(method, url, headers=headers, **arguments)
-        redirects.refuse(response)
-        return response
+        return headers, route
 
 
 def _server_name_option(context: ssl.SSLContext, url: str) -> dict[str, str | None]:

@@ -21,12 +21,14 @@ from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
 from informer._client.http.credentials import NoFreshTokenError, fresh_token
 from informer._client.http.transport import SESSION_CLOSED, CallsApi, Request, Transport, without_user
+lazy from informer._client.http.direct import Route
 lazy from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 lazy from informer._client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
 # The session settings that `_traits` compares. aiohttp exposes only the first publicly.
 _SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares")
+_CLIENT_PACKAGES = frozenset({"informer", "kubernetes", "kubernetes_asyncio"})
 # One lock for each client configuration. Many informers get a 401 at the same time, and one refresh serves them all.
 _locks: WeakKeyDictionary[object, asyncio.Lock] = WeakKeyDictionary()
 
@@ -36,6 +38,8 @@ class _ApiClient(CallsApi, Protocol):
 
     configuration: Any
     rest_client: Any
+    default_headers: Mapping[str, str]
+    cookie: str | None
 
     async def param_serialize(self, method: str, resource_path: str, /, **options: object) -> Any: ...
 
@@ -256,6 +260,28 @@ class ApiClientTransport(Transport):
             ours.headers.update(headers)
         return ApiClientTransport(twin)
 
+    def route(self) -> Route | None:
+        """Read the client's settings, unless the program has subclassed the client or replaced one of its methods."""
+        client = self._client
+        rest, session = client.rest_client, session_of(client)
+        if not (_is_unmodified(client) and _is_unmodified(rest)):
+            return None
+        host = client.configuration.host
+        headers = {**client.default_headers, **({"Cookie": client.cookie} if client.cookie else {})}
+        if _is_our_session(session):
+            return cast("Route", session.route(host, headers))
+        if any(getattr(session, name, None) for name in _SESSION_SETTINGS[1:]):
+            return None  # The official client passes `client_session_kwargs` on to its session.
+        if token := self._token():
+            headers["Authorization"] = token
+        options = {
+            "ssl": session.connector._ssl,
+            "server_hostname": _setting(client, "tls_server_name") or None,
+            "proxy": rest.proxy or None,
+            "proxy_headers": rest.proxy_headers or None,
+        }
+        return Route(host, [*{**session.headers, **headers}.items()], options, session.trust_env)
+
     async def close(self) -> None:
         """Close the client's session. The client's own `close` would also end a login that its copies share."""
         await self._client.rest_client.close()
@@ -274,6 +300,12 @@ class ApiClientTransport(Transport):
 def _setting(client: object, name: str) -> Any:
     """Return an attribute of the client's `configuration`, or None if either is missing."""
     return getattr(getattr(client, "configuration", None), name, None)
+
+
+def _is_unmodified(part: object) -> bool:
+    """Return whether an object's class belongs to a client package, and none of its methods has been replaced."""
+    package = type(part).__module__.partition(".")[0]
+    return package in _CLIENT_PACKAGES and not any(hasattr(type(part), name) for name in vars(part))
 
 
 def _adds_prefix(configuration: object) -> bool:

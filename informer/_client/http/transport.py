@@ -16,6 +16,7 @@ lazy import aiohttp
 
 from informer._client.http import redirects
 from informer._core import logs
+lazy from informer._client.http.direct import Route
 lazy from informer._client.http.server_warnings import log_warnings
 lazy from informer._client.http.tracebacks import without_credentials
 
@@ -160,6 +161,13 @@ class Transport(ABC):
 
         The caller must close the copy. If no copy can be made, this transport itself is returned.
         """
+
+    def route(self) -> Route | None:
+        """Return what a request would carry now, or None if code of the program might change that.
+
+        Call this on a copy from `with_own_connections`, after a request. That rules out a custom session.
+        """
+        return None
 
     @abstractmethod
     async def close(self) -> None:

@@ -51,11 +51,22 @@ class BlockedLoop:
     def _seconds(self) -> float:
         return max(self._longest, self._loop.time() - self._due)
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the loop is at least one period late right now."""
+        return self._loop.time() - self._due >= self._period
+
+    @property
+    def was_late(self) -> bool:
+        """Whether the loop has been noticeably late since the last `forget`, as it is between many short blocks."""
+        return self._seconds > self._period / 4
+
     def forget(self) -> None:
         """Reset the longest delay. This is called after a successful renewal, which shows that earlier delays did no
         harm.
         """
         self._longest = 0.0
+        self._culprit = ""
 
     def stop(self) -> None:
         """Stop measuring, and keep the result for `describe`."""
@@ -69,7 +80,7 @@ class BlockedLoop:
         """
         task = asyncio.current_task(self._loop)
         top = sys._current_frames().get(self._thread)
-        if task is None or top is None or self._loop.time() - self._due < self._period:
+        if task is None or top is None or not self.is_blocked:
             return
         self._culprit = f" by the task {task.get_name()!r}"
         if frame := _frame_to_blame(top):

@@ -16,74 +16,29 @@ The candidates compete for a Lease, which has the same format as client-go's, so
 
 import asyncio
 import logging
-import math
-import os
 import secrets
 import socket
-import threading
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import Protocol
 
 from informer._client.http.api_client import find_api_client
 from informer._client.http.transport import CallsApi
 from informer._core import logs
 from informer._core.arguments import require_string
-from informer._core.errors import ApiError, InformerError
+from informer._core.errors import ApiError
 from informer._core.resource import require_namespace
 from informer._core.seconds import as_seconds
 from informer._core.tasks import TaskGroup, create_task
-from informer._core.timers import VirtualTime
-from informer.controller._leaderelection.blocking import BlockedLoop
-from informer.controller._leaderelection.clock import LeaseClock
+from informer.controller._leaderelection.leadership import ElectedLeadership, Leadership, NotLeaderError, exit_process
 from informer.controller._leaderelection.lease import Lease
+from informer.controller._leaderelection.stand_in import StandIn
 from informer.controller._names import require_lease_name
 
 _NAMESPACE_FILE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 _log = logging.getLogger("informer.leaderelection")
-
-
-class NotLeaderError(InformerError):
-    """The process is no longer the leader, or cannot be sure that it is because its renew deadline has passed."""
-
-
-class Leadership(Protocol):
-    """One uninterrupted term as the leader. `LeaderElector.lead` yields it."""
-
-    def check(self) -> None:
-        """Raise unless this process is still the leader. Call this immediately before each write.
-
-        After a pause, such as a blocked event loop, a stopped process or a suspended machine, code can run for a few
-        more steps before it is cancelled. This check closes that gap. It sends no request and can be called from any
-        thread.
-
-        Raises:
-            NotLeaderError: The Lease was not renewed in time, another process holds it, or the `lead` block has
-                ended.
-        """
-
-    def keep_lease(self) -> None:
-        """Let the Lease expire at the end of the term, instead of releasing it.
-
-        Call this if work that cannot be cancelled, such as a thread, may still write after the `lead` block ends.
-        """
-
-
-def has_ended(leadership: Leadership) -> bool:
-    """Return whether a term is over. If it is not, a `NotLeaderError` must have come from another elector."""
-    try:
-        leadership.check()
-    except NotLeaderError:
-        return True
-    return False
-
-
-def _exit_process(_reason: str) -> None:
-    os._exit(1)
 
 
 class LeaderElector:
@@ -94,6 +49,15 @@ class LeaderElector:
     renewal for `lease_duration` seconds. If the cancelled block is still running halfway between those two times,
     the process is terminated, so that it cannot act as a second leader. A call that holds the GIL delays that until it
     returns. Only elapsed time is measured, so clock skew between machines does not matter.
+
+    A call of `asyncio.to_thread` cannot be cancelled. If one that began in the block is still running when the block
+    ends, the Lease is left to expire, and the process is terminated unless the call returns by that halfway point.
+    Plain threads and `run_in_executor` are not noticed.
+
+    While the event loop is blocked, a thread renews the Lease, and logs a warning that names the blocking code. It gives
+    up once one task has held the loop for eight times `lease_duration` without a renewal by the loop. The thread does
+    not renew credentials. It does not run under gevent, nor for a client that is wrapped, subclassed or has a custom
+    session.
 
     Do not delete a Lease that is held. As in client-go, a standby may then create a new Lease at once, and there are two
     leaders for a few seconds, until the old leader next tries to renew.
@@ -132,7 +96,7 @@ class LeaderElector:
         lease_duration: float | timedelta = 15,
         renew_deadline: float | timedelta = 10.0,
         retry_period: float | timedelta = 2.0,
-        on_fatal: Callable[[str], object] = _exit_process,
+        on_fatal: Callable[[str], object] = exit_process,
     ) -> None:
         lease_duration = as_seconds(lease_duration, "lease_duration")
         renew_deadline = as_seconds(renew_deadline, "renew_deadline")
@@ -263,14 +227,22 @@ class LeaderElector:
     @asynccontextmanager
     async def _hold(self, lease: Lease, sent_at: float) -> AsyncIterator[Leadership]:
         """Renew the Lease while the block runs, and cancel the block if the Lease is lost."""
-        leadership = _Leadership(
+        leadership = ElectedLeadership(
             f"the lease {lease}", lease.clock, self._renew_deadline, self._lease_duration, self._on_fatal
         )
         renewals = create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
         try:
             async with leadership.timeout:
                 leadership.renewed(sent_at)
-                yield leadership
+                StandIn(
+                    lease,
+                    leadership,
+                    lease_duration=self._lease_duration,
+                    renew_deadline=self._renew_deadline,
+                    retry_period=self._retry_period,
+                ).start()
+                with leadership.thread_calls.collecting():
+                    yield leadership
         except Exception as error:
             if leadership.lost:
                 # If the block was merely cancelled, omit the cause, which would add two long and uninformative
@@ -287,7 +259,7 @@ class LeaderElector:
         if leadership.lost:  # The block swallowed its cancellation.
             raise NotLeaderError(leadership.reason)
 
-    async def _keep_renewing(self, lease: Lease, leadership: _Leadership, sent_at: float | None) -> None:
+    async def _keep_renewing(self, lease: Lease, leadership: ElectedLeadership, sent_at: float | None) -> None:
         """Renew the Lease every `retry_period`, until another process holds it or this task is cancelled."""
         # Attempts overlap, so each may take the whole deadline. After a stall, the oldest request is the first to get a
         # response.
@@ -300,7 +272,7 @@ class LeaderElector:
                     leadership.renewed(sent_at)
         leadership.lose(f"{lease.holder!r} holds it")
 
-    async def _renew(self, lease: Lease, leadership: _Leadership) -> float | None:
+    async def _renew(self, lease: Lease, leadership: ElectedLeadership) -> float | None:
         """Retry `lease.acquire()` until an attempt gets a result, and return that result.
 
         The intervals get shorter as the deadline approaches. A new attempt starts without waiting for or cancelling
@@ -315,10 +287,13 @@ class LeaderElector:
                 leadership.last_error = reason
 
         async def attempt() -> None:
+            extensions = lease.own_records.extensions
             try:
                 sent_at = await lease.acquire()
             except Exception as error:  # noqa: BLE001 - only the deadline ends the attempts
-                report(str(error))
+                # If the thread has written meanwhile, a conflict or a timeout says nothing about the server.
+                if extensions == lease.own_records.extensions:
+                    report(str(error))
             else:
                 if not result.done():
                     result.set_result(sent_at)
@@ -336,155 +311,6 @@ class LeaderElector:
             for task in attempts:
                 task.cancel()
         return result.result()
-
-
-class _Leadership:
-    """Enforces the end of a term: it cancels the `lead` block at the deadline, and ends the process if the block hangs.
-
-    Attributes:
-        timeout: The timeout that surrounds the block and cancels it.
-        last_error: The reason why the last renewal failed.
-        keeps_lease: Whether the Lease is left to expire instead of being released.
-    """
-
-    def __init__(
-        self,
-        lease: str,
-        clock: LeaseClock,
-        renew_deadline: float,
-        lease_duration: float,
-        on_fatal: Callable[[str], object],
-    ) -> None:
-        self._lease = lease
-        self._renew_deadline = renew_deadline
-        # End the process halfway to the time at which a standby takes over, because the standby's clock may run faster.
-        self._grace = (lease_duration - renew_deadline) / 2
-        self._on_fatal = on_fatal
-        self._clock = clock
-        self._suspended = clock.suspended  # The suspended time as of when the timers were last set.
-        self._valid_until = -math.inf
-        self._watchdog = Watchdog(self._end_process)
-        # The watchdog counts real time, in which the Lease of a test on virtual time does not expire. It would
-        # terminate the whole test run at a breakpoint, or on a slow machine.
-        has_virtual_time = isinstance(asyncio.get_running_loop(), VirtualTime)
-        self._spares_process = has_virtual_time and on_fatal is _exit_process
-        self._blocked = BlockedLoop(renew_deadline / 10)
-        self._at_deadline = Watchdog(self._find_culprit)
-        self.timeout = asyncio.timeout(None)
-        self.last_error = ""
-        self.keeps_lease = False
-        self._taken = ""
-
-    @property
-    def lost(self) -> bool:
-        """Whether the Lease was lost, so that the block has been cancelled."""
-        return self.timeout.expired()
-
-    @property
-    def reason(self) -> str:
-        """The reason why this process is no longer the leader."""
-        error = f" ({self.last_error})" if self.last_error else ""
-        if (suspended := self._clock.suspended - self._suspended) >= 1:
-            error += f", and the machine was suspended for {suspended:.0f} s"
-        if blocked := self._blocked.describe():
-            error += f", and {blocked}. Call what blocks with asyncio.to_thread"
-        return f"{self._lease} was lost: " + (self._taken or f"not renewed for {self._renew_deadline:g} s{error}")
-
-    @property
-    def seconds_left(self) -> float:
-        """The number of seconds until the renew deadline."""
-        return self._valid_until - self._clock()
-
-    def check(self) -> None:
-        """Raise NotLeaderError if the renew deadline has passed or the term has ended."""
-        if self.seconds_left <= 0:
-            raise NotLeaderError(self.reason)
-
-    def keep_lease(self) -> None:
-        """Let the Lease expire at the end of the term, instead of releasing it."""
-        self.keeps_lease = True
-
-    def renewed(self, sent_at: float) -> None:
-        """Extend the deadline after a successful renewal whose request was sent at the time `sent_at`."""
-        self.notice_suspension()
-        if not self.lost and not self._taken:
-            self.last_error = ""
-            self._blocked.forget()
-            self._end_at(sent_at + self._renew_deadline)
-
-    def notice_suspension(self) -> None:
-        """Cancel the block if the deadline passed while the machine was suspended, because timers do not count that
-        time.
-        """
-        if self._clock.suspended > self._suspended and -math.inf < self.seconds_left <= 0 and not self._taken:
-            self.lose(f"the machine was suspended for {self._clock.suspended - self._suspended:.0f} s")
-
-    def lose(self, taken: str) -> None:
-        """Cancel the block now. `taken` is the reason to report."""
-        if not self.lost:
-            self._taken = taken
-            self._end_at(self._clock())
-
-    def _end_at(self, time: float) -> None:
-        self._valid_until, self._suspended = time, self._clock.suspended
-        self.timeout.reschedule(time - self._suspended)
-        self._at_deadline.set(time - self._clock())
-        self._watchdog.set(time + self._grace - self._clock())
-
-    def end(self) -> None:
-        """End the term and stop the timers, because the block has exited."""
-        self._valid_until = -math.inf
-        if not self.lost:
-            self._taken = "it was given back"
-        self._watchdog.cancel()
-        self._at_deadline.cancel()
-        self._blocked.stop()
-
-    def _find_culprit(self) -> None:
-        # If this thread is late too, the whole process was paused, and the code that is running now is not to blame.
-        if -self.seconds_left < self._grace / 2:
-            self._blocked.find_culprit()
-
-    def _end_process(self) -> None:
-        if self._spares_process:
-            return
-        reason = f"{self.reason}. What ran under the lease did not end in {self._grace:g} s: this process ends"
-        # Log from a separate thread. Logging would block forever if the code that blocks the event loop holds a log
-        # handler's lock.
-        announcement = threading.Thread(target=_log.critical, args=(reason,), daemon=True)
-        announcement.start()
-        announcement.join(self._grace / 2)
-        self._on_fatal(reason)
-
-
-class Watchdog:
-    """A timer that runs in its own thread, so that it fires even if the event loop is blocked."""
-
-    def __init__(self, function: Callable[[], object]) -> None:
-        self._function = function
-        self._end: float | None = math.inf
-        self._changed = threading.Condition()
-        threading.Thread(target=self._watch, name="watchdog of a lease", daemon=True).start()
-
-    def set(self, seconds: float) -> None:
-        """Schedule the function to be called in `seconds`, replacing any earlier schedule."""
-        with self._changed:
-            self._end = time.monotonic() + seconds
-            self._changed.notify()
-
-    def cancel(self) -> None:
-        """Stop the timer's thread without calling the function."""
-        with self._changed:
-            self._end = None
-            self._changed.notify()
-
-    def _watch(self) -> None:
-        with self._changed:
-            while self._end is not None and (left := self._end - time.monotonic()) > 0:
-                self._changed.wait(min(left, threading.TIMEOUT_MAX))
-            if self._end is None:
-                return
-        self._function()
 
 
 def own_namespace() -> str:

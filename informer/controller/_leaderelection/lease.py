@@ -3,12 +3,14 @@
 import asyncio
 import json
 import logging
+import threading
 from collections import deque
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
 from informer._client.http import pool
+from informer._client.http.direct import Route
 from informer._client.http.single_request import request
 from informer._client.http.transport import Transport
 from informer._core import logs
@@ -26,10 +28,54 @@ _RELEASE_AGAIN_SECONDS = 0.5
 _log = logging.getLogger("informer.leaderelection")
 
 
+class OwnRecords:
+    """The records that this process sent recently. A write that got no response may still have been stored.
+
+    The event loop and the thread of a `StandIn` both use this class, so it has a lock.
+
+    Attributes:
+        extensions: The number of writes that the thread has begun. What the loop has read before one is outdated.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._records: deque[Record] = deque(maxlen=100)
+        self.extensions = 0
+
+    def __bool__(self) -> bool:
+        with self._lock:
+            return bool(self._records)
+
+    def __contains__(self, record: Record) -> bool:
+        with self._lock:
+            return record in self._records
+
+    def add(self, record: Record) -> None:
+        """Remember a record. Call this before it is sent."""
+        with self._lock:
+            self._records.append(record)
+
+    def add_extension(self, stored: Record, extension: Record) -> None:
+        """Remember the record that the thread is about to send, and the stored one, in case that write fails."""
+        with self._lock:
+            self._records.extend([stored, extension])
+            self.extensions += 1
+
+    def clear(self) -> None:
+        """Forget all records."""
+        with self._lock:
+            self._records.clear()
+
+
 class Lease:
     """One candidate's view of the Lease.
 
     `on_reconnect` is called when a request succeeds after a failed one. A 404 or 409 counts as a success here.
+
+    Attributes:
+        path: The URL path of the Lease.
+        own_records: The records that this process sent recently.
+        route: How the latest request reached the server, or None if only the client itself can repeat that.
     """
 
     def __init__(
@@ -55,8 +101,12 @@ class Lease:
         self._failing = False
         self._current: Mapping[str, Any] | None = None
         """The Lease as the server has it: empty if it does not exist, and None if it must be read again."""
-        self._written: deque[Record] = deque(maxlen=100)
-        """The records that this process sent recently. A write that got no response may still have been stored."""
+        self._extensions = 0
+        """The value of `own_records.extensions` when `_current` was last checked."""
+        self._is_abandoned = False
+        self.path = _LEASES.path(namespace, name)
+        self.own_records = OwnRecords()
+        self.route: Route | None = None
         self._seen: tuple[Record, float] = ({}, 0.0)
         """The latest record of another holder, and the time at which we first saw it."""
 
@@ -74,16 +124,19 @@ class Lease:
         Raises:
             ApiError: A request failed, so it is unknown whether this process holds the Lease.
         """
+        if self._extensions != self.own_records.extensions:
+            self._extensions = self.own_records.extensions
+            self._current = None
         if self._current is None:
             self._current = await self.read_if_available()
             if self._current is None:
                 return None
         before = self._current.get("spec") or {}
-        now = _now()
-        ours = before in self._written
+        now = micro_time()
+        ours = before in self.own_records
         # Append the stored record again, so that many failed writes cannot push it out of the bounded history.
         if ours:
-            self._written.append(before)
+            self.own_records.add(before)
         record = {
             "holderIdentity": self._identity,
             "leaseDurationSeconds": self._duration,
@@ -104,21 +157,24 @@ class Lease:
         Raises:
             ApiError: The Lease could not be read.
         """
+        extensions = self.own_records.extensions
         current = await self._read()
+        if extensions != self.own_records.extensions:  # After a long block, we may no longer know this record as ours.
+            raise ApiError(f"GET lease {self}: the answer is outdated", status=409, reason="Conflict")
         # Take the time after the response, so that a slow response cannot shorten the holder's term.
         now = asyncio.get_running_loop().time()
         record = current.get("spec") or {}
-        if not record.get("holderIdentity") or record in self._written:
+        if not record.get("holderIdentity") or record in self.own_records:
             return current
         if record != self._seen[0]:
             self._seen = (record, now)
             # Our earlier writes have been overwritten or will get a conflict, so `close` has nothing to release.
-            self._written.clear()
+            self.own_records.clear()
         return current if now >= self._seen[1] + (record.get("leaseDurationSeconds") or 0) else None
 
     def abandon(self) -> None:
-        """Forget that the Lease is ours, so that `close` lets it expire instead of releasing it."""
-        self._written.clear()
+        """Make `close` let the Lease expire instead of releasing it."""
+        self._is_abandoned = True
 
     async def close(self) -> None:
         """Release the Lease if it is ours, so that a standby can take over at once, and close the connections."""
@@ -126,7 +182,7 @@ class Lease:
         end = clock() + self._release_timeout
         try:
             async with asyncio.timeout_at(end):
-                while self._written:
+                while self.own_records and not self._is_abandoned:
                     try:
                         if await self._release():
                             break
@@ -151,8 +207,8 @@ class Lease:
         if self._current is None:
             self._current = await self._read()
         record = self._current.get("spec") or {}
-        if record in self._written:
-            now = _now()
+        if record in self.own_records:
+            now = micro_time()
             released = {"holderIdentity": "", "leaseDurationSeconds": 1, "acquireTime": now, "renewTime": now}
             try:
                 await self._write({**record, **released})
@@ -173,7 +229,7 @@ class Lease:
     async def _write(self, record: Record) -> None:
         lease, self._current = self._current, None
         assert lease is not None
-        self._written.append(record)
+        self.own_records.add(record)
         body = {
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
@@ -181,7 +237,7 @@ class Lease:
             "spec": record,
         }
         answer = await (self._request("PUT", self._name, body) if lease else self._request("POST", None, body))
-        self._written.append(answer.get("spec") or {})
+        self.own_records.add(answer.get("spec") or {})
         self._current = answer
 
     async def _request(self, method: str, name: str | None, body: Any = None) -> Mapping[str, Any]:
@@ -204,6 +260,7 @@ class Lease:
                 self._failing = True
             raise
         finally:
+            self.route = None if api is self._api else api.route()
             if answered and self._failing:
                 self._failing = False
                 self._on_reconnect()
@@ -212,19 +269,20 @@ class Lease:
                 self._idle_original = original
             else:  # The next request creates a new client, which also picks up any renewed certificate.
                 await self._disconnect(api)
-        return _decode(f"{method} lease {self}", text)
+        return decode_lease(f"{method} lease {self}", text)
 
     async def _disconnect(self, api: Transport | None) -> None:
         if api is not None and api is not self._api:
             await api.close()
 
 
-def _now() -> str:
+def micro_time() -> str:
     """Return the current time in the format of Kubernetes's MicroTime."""
     return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-def _decode(what: str, text: bytes) -> Mapping[str, Any]:
+def decode_lease(what: str, text: bytes) -> Mapping[str, Any]:
+    """Parse the response to the request `what`, or raise ApiError if it is not a Lease."""
     try:
         lease = json.loads(text)
     except ValueError:

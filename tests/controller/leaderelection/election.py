@@ -19,7 +19,7 @@ from unittest import mock
 from attrs import Factory, define, field, frozen
 
 from informer.controller import LeaderElector, Leadership, NotLeaderError
-from informer.controller._leaderelection import elector as leaderelection
+from informer.controller._leaderelection import leadership as leadership_module
 from tests.support import Content
 
 type Kind = Literal[
@@ -386,7 +386,7 @@ def play(rates: Iterable[float], troubles: Iterable[Trouble], *, seed: int = 0) 
         if not running[trouble.process].gone:
             running[trouble.process].suffer(trouble.kind, trouble.seconds)
 
-    with mock.patch.object(leaderelection, "Watchdog", _Watchdog):
+    with mock.patch.object(leadership_module, "Watchdog", _Watchdog):
         server.on_exit = restart
         for place, rate in enumerate(rates):
             start(place, rate)

@@ -26,7 +26,7 @@ from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher import timeouts
 from informer._models.reader import Reader
 from informer.controller._failures import replaced
-from informer.controller._leaderelection.elector import Leadership
+from informer.controller._leaderelection.leadership import Leadership
 from informer.controller._writes.events import EventRecorder
 from informer.controller._writes.send.kinds import KindLookup
 from informer.controller._writes.send.request import Request
