@@ -49,7 +49,7 @@ def server(threaded_server):
 
 @pytest.fixture
 async def api(server):
-    async with server.api_client() as api:
+    async with open_client("kubernetes_asyncio", server.url) as api:
         yield api
 
 
