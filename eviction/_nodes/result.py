@@ -2,6 +2,7 @@
 
 from collections.abc import Hashable, Mapping
 from types import MappingProxyType
+from typing import Final
 
 from attrs import evolve, field, frozen
 
@@ -11,9 +12,14 @@ from eviction._pods.pods import PodRef
 from eviction._refusals.messages import about_node, describe_blocked, describe_pods
 from eviction._refusals.refusal import Refusal
 from eviction._requests.evict import EvictResult, Outcome
-from eviction._requeues.requeue import Requeue
+from eviction._requeues.requeue import DRAINED, Requeue
 from eviction._throttle.denied import Denied
 lazy from eviction._requests import request
+
+_KEY_HINT: Final = (
+    "; if this is the node's second drain within five minutes, its new pods are mistaken for replacements,"
+    " so pass evict_node() a different key for each drain, such as (name, started_at)"
+)
 
 
 @frozen
@@ -70,6 +76,8 @@ def report(call: Call, requeue: Requeue, denied: Denied | None = None) -> NodeRe
         notes.append(f"time is up; {describe_pods('remaining', remaining)}")
     if not call.began_late:
         requeue = _apply_deadline(call, requeue)
+    if requeue == Requeue.DONE and not call.triage.staying:
+        requeue = DRAINED
     call.memory.departures.expect_call(call.node, call.pods, call.now() + (requeue.delay or 0.0))
     results = () if call.began_late or denied is not None else _results(call)
     return NodeResult(call.node, requeue, results, denied, _notes=tuple(notes))
@@ -108,7 +116,9 @@ def _notes(call: Call) -> list[str]:
             continue
         notes.append(describe_pods(cause, records))
         if not all(record.is_logged for record in records.values()):
-            request.warn(call.client, "%s", about_node(call.node, notes[-1]))
+            # The hint is for the program's author, so it stays out of the message, which may go into a status.
+            hint = "" if records is call.late else _KEY_HINT
+            request.warn(call.client, "%s", about_node(call.node, notes[-1] + hint))
         for record in records.values():
             record.is_logged = True
     return notes

@@ -215,14 +215,18 @@ async def test_any_backoff_notices_every_deadline_without_a_hot_loop(seed):
     queue = WorkQueue(backoff=Backoff(initial=initial))
     queue.add("a")
     passes = []
+    error = 1e-5
     while not passes or passes[-1][0] < 200:
         item = await queue.get()
         start = now() - began
         result = await pass_over(deadlines, rng, floor)
         passes.append((start, now() - began, result.delay))
         queue.done(item, result)
+        if result == Requeue.DONE:
+            assert max(timeouts) <= start + tick() + error, "no pass has begun after the last deadline"
+            queue.add("a", after=initial)  # as a watch event would, so that the passes after the deadlines are checked
+            passes[-1] = (start, now() - began, initial)
 
-    error = 1e-5
     shortened = 0
     for (start, end, delay), (next_start, _, _) in itertools.pairwise(passes):
         pause = next_start - end

@@ -265,9 +265,9 @@ def test_constructor_takes_no_timeout(timeout: Any) -> None:
 
 @pytest.mark.parametrize(
     ("overdue", "reported", "delay"),
-    [(0, None, 0), (4, None, 4), (600, None, 30), (600, 60, 30), (600, 2, 2), (4, 0, 0)],
+    [(0, 60, 0), (4, 60, 4), (600, 60, 30), (600, 2, 2), (4, 0, 0)],
 )
-def test_old_deadline_backs_off(overdue: float, reported: float | None, delay: float) -> None:
+def test_old_deadline_backs_off(overdue: float, reported: float, delay: float) -> None:
     """When a deadline expired before the pass, it should give the time since then, at most 30 s, or a sooner report."""
     clock = Clock()
     deadline = Deadline.at(START - timedelta(seconds=overdue), now=START, clock=clock)
@@ -275,6 +275,18 @@ def test_old_deadline_backs_off(overdue: float, reported: float | None, delay: f
     with results.collect("n1", deadline=deadline) as report:
         report(Requeue(reported))
     assert (deadline.expired, results.requeue.delay) == (True, delay)
+
+
+@pytest.mark.parametrize(("overdue", "delay"), [(0, 0), (4, 4), (600, 30)])
+def test_old_deadline_ends_a_pass_that_is_done(overdue: float, delay: float) -> None:
+    """When a deadline expired before the pass, `clamp` should back off from DONE, but the pass should be DONE."""
+    clock = Clock()
+    deadline = Deadline.at(START - timedelta(seconds=overdue), now=START, clock=clock)
+    results = PassResults(clock=clock)
+    results.add("n1", Requeue.DONE, deadline=deadline)
+    results.add("n2", deadline.clamp(Requeue.DONE))
+    assert deadline.clamp(Requeue.DONE).delay == delay
+    assert (results.requeue, results.source) == (Requeue.DONE, None)
 
 
 @pytest.mark.parametrize(

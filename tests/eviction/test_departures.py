@@ -405,6 +405,26 @@ async def test_later_drain_knows_no_replacements(server, node, comes_back):
     assert present.isdisjoint(server.on("n0"))
 
 
+@pytest.mark.parametrize("tolerations", [[], TOLERATES], ids=["ordinary", "tolerating"])
+@pytest.mark.parametrize("has_own_key", [False, True])
+async def test_second_drain_needs_its_own_key(server, node, caplog, tolerations, has_own_key):
+    """When a node is drained again just after its uncordon, it should evict the new pod at once if the drain has a key
+    of its own, and otherwise name that remedy in its warning.
+    """
+    for _ in range(2):
+        server.pod("n0", tolerations=tolerations)
+        key = ("n0", now()) if has_own_key else "n0"
+        result = await evict_node(node.api, key, node.pods(), throttle=node.throttle)
+        await asyncio.sleep(10)
+    if has_own_key:
+        assert (server.on("n0"), result.message, caplog.messages) == ([], "", [])
+    else:
+        (warning,) = caplog.messages
+        assert server.on("n0") == ["web-1"]
+        assert warning.startswith(f"{result.message}; if this is the node's second drain within five minutes")
+        assert warning.endswith("a different key for each drain, such as (name, started_at)")
+
+
 async def test_replacement_stays_while_the_node_has_a_long_delay(server, node):
     """When another pod blocks the node for more than five minutes at a time, it should still let a replacement stay."""
     node.throttle = EvictionThrottle(400, clock=asyncio.get_running_loop().time)
