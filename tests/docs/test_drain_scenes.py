@@ -11,14 +11,15 @@ import pytest
 from eviction import Deadline, EvictionThrottle
 from informer import InformerOptions, Resource, blocking
 from informer.resources import NODES, PODS
-from informer.testing import now
+from informer.testing import match, now
 from tests.clients import needs_official
 from tests.docs.pages import load
-from tests.docs.scenes import Change, Example, Scene, Stage
+from tests.docs.scenes import FORBIDDEN, Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.test_examples import drained_condition, use_virtual_clocks
 
 MAINTENANCES = Resource("example.test", "v1", "maintenances", kind="Maintenance")
+NODEPOOLS = Resource("example.test", "v1", "nodepools", kind="NodePool", namespaced=False)
 
 NO_NODE_SPEC = Change(NODES, "n0", {"spec": None})
 NO_POD_LABELS = Change(PODS, "default/db-0", {"metadata": {"labels": None}})
@@ -182,6 +183,102 @@ class TestEvictPromptly(BlockingLoop):
         self.names["threading"] = SimpleNamespace(Event=lambda: woken)
         self.names["blocking"] = SimpleNamespace(InformerFactory=factory)
         self.names["evict_promptly"](core, [*self.nodes], partial(load("throttle: drain")["evict"], core))
+
+
+class TestManagePools(Draining):
+    """Each node has a NodePool of the same name, which is deleted."""
+
+    program = "throttle: manage_pools"
+    resources = (NODEPOOLS,)
+    timeout = "1h"
+    typos = (Change(NODEPOOLS, "n0", {"spec": {"nodeDrainTimeout": "1"}}),)
+
+    def arrange(self):
+        super().arrange()
+        for node in self.nodes:
+            self.server.patch(NODES, node, {"metadata": {"labels": {"example.test/pool": node}}})
+            metadata = {"name": node, "finalizers": ["example.test/drain"]}
+            self.server.create(NODEPOOLS, {"metadata": metadata, "spec": {"nodeDrainTimeout": self.timeout}})
+
+    async def story(self):
+        await asyncio.sleep(5)
+        for node in self.nodes:
+            self.server.delete(NODEPOOLS, node)
+
+    async def run(self):
+        use_virtual_clocks(self.names)
+        async with self.manager() as manager:
+            self.names["manage_pools"](manager)
+            await manager.run()
+
+    def is_called_drained(self, node):
+        return node not in self.objects(NODEPOOLS)
+
+    def ready(self, pool):
+        (condition,) = self.server.get(NODEPOOLS, pool)["status"]["conditions"]
+        return condition
+
+    def reports(self):
+        return [json.dumps(pool.get("status")) for pool in self.server.objects(NODEPOOLS)]
+
+
+class TestManagePoolsTimesOut(TestManagePools):
+    """A PDB blocks the drain of n0, whose time is up after 40 seconds."""
+
+    nodes = ("n0",)
+    timeout = "40s"
+    typos = omissions = edits = ()
+
+    def arrange(self):
+        super().arrange()
+        self.server.budget("db", 0)
+
+    def check_safe(self):
+        assert self.server.on("n0") == ["db-0"]
+        assert round(self.server.elapsed, 3) >= 45 or not self.is_called_drained("n0"), (
+            "the NodePool was released early"
+        )
+
+
+class BlockedPool(TestManagePoolsTimesOut):
+    timeout = "0s"
+
+    def check_done(self):
+        assert (self.ready("n0")["status"], self.ready("n0")["reason"]) == ("False", "Draining")
+        assert "default/db-0 (disruption budget db allows no disruption" in self.ready("n0")["message"]
+
+
+class PoolWithoutStatus(TestManagePoolsTimesOut):
+    def arrange(self):
+        super().arrange()
+        self.server.faults.add(match("patch", NODEPOOLS, subresource="status"), FORBIDDEN, times=None)
+
+    def check_done(self):
+        assert self.is_called_drained("n0")
+        assert "forbidden" in "".join(self.output)
+
+
+@pytest.mark.parametrize("example", [BlockedPool, PoolWithoutStatus])
+async def test_blocked_pool(tmp_path, example):
+    """When a PDB blocks a pool's drain, it should say so in a condition, and time out even if that write fails."""
+    await Stage(example(), Scene("no other fault"), tmp_path / "scene").play()
+
+
+class InvalidPool(TestManagePools):
+    timeout = "20s"
+
+    def check_others(self):
+        super().check_others()
+        assert (self.ready("n0")["reason"], self.server.cordoned("n0")) == ("Invalid", False)
+        assert self.ready("n0")["message"].startswith("spec.nodeDrainTimeout is invalid")
+
+
+@pytest.mark.parametrize("text", ["1", "-1s"])
+async def test_invalid_pool_gets_its_whole_timeout_after_the_fix(tmp_path, text):
+    """When a deleted pool is invalid for longer than its timeout, it should tell the owner, and drain after the fix."""
+    typo = Change(NODEPOOLS, "n0", {"spec": {"nodeDrainTimeout": text}})
+    scene = Scene("a typo", change=typo, lasting=True, explanation="n0 cannot be read")
+    await Stage(InvalidPool(), scene, tmp_path / "scene").play()
 
 
 # ---------------------------------------------------------------------- eviction.md

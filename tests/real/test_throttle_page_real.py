@@ -2,14 +2,19 @@
 
 import asyncio
 import threading
+from contextlib import nullcontext
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
 
 import pytest
 from kubernetes_asyncio.client import ApiException, CoreV1Api
 
-from eviction import EvictionThrottle, Requeue, classify_refusal, evict_node
+from eviction import EvictionThrottle, Outcome, Requeue, classify_refusal, evict_node
+from informer import Resource
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
+from tests.controller.managing import managing
+from tests.crds import crd
 from tests.docs.pages import README, load, program
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import Pool, record
@@ -169,6 +174,79 @@ async def test_evict_once_is_done_only_when_the_pod_is_gone(core: Cluster) -> No
             delay = (await evict_once(api, node, pods)).delay
     assert not await pool.pods(node)
     assert [one.status for one in sent if one.is_eviction] == [201]
+
+
+async def test_finalizer_releases_a_pool_when_it_is_empty_or_time_is_up(core: Cluster) -> None:
+    """When NodePools are deleted, the guide's finalizer should release a drained one long before its timeout, report a
+    blocking PDB until time is up, and keep an invalid one until it is fixed.
+    """
+    pool, names = Pool(core, await core.namespace()), program("throttle", "manage_pools")
+    group = f"{pool.namespace}.test"
+    resource = names["NODEPOOLS"] = Resource(group, "v1", "gadgets", kind="Gadget", namespaced=False)
+    label = names["POOL"] = f"{group}/pool"
+    await core.install(crd(group=group, scope="Cluster"), resource)
+    nodes = {}
+    for name, timeout in {"free": "1h", "blocked": "20s", "invalid": "1h"}.items():
+        (nodes[name],) = await pool.nodes(1, **{label: name})
+        await pool.app(name, 1, stops_after=2, nodeSelector={label: name})
+        await core.create(resource, {"metadata": {"name": name}, "spec": {"nodeDrainTimeout": timeout}})
+    await pool.budget("blocked", 0)
+
+    async def reports() -> dict[str, str]:
+        found = (await core.request("GET", resource.path()))["items"]
+        ready = {one["metadata"]["name"]: one.get("status", {}).get("conditions", [{}])[0] for one in found}
+        return {name: f"{one.get('reason')}: {one.get('message')}" for name, one in ready.items()}
+
+    async def wait_for(name: str, text: str) -> None:
+        async def says_so() -> bool:
+            return text in (await reports()).get(name, "released")
+
+        await wait_until(says_so)
+
+    async with managing(nullcontext(await core.api_client())) as manager:
+        names["manage_pools"](manager)
+        for name in nodes:
+            await wait_for(name, "Valid")
+        await core.patch(resource, "invalid", {"spec": {"nodeDrainTimeout": "1"}})
+        deleted_at = datetime.now(UTC)
+        for name in nodes:
+            await core.request("DELETE", resource.path(None, name))
+
+        await wait_for("blocked", "disruption budget blocked allows no disruption")
+        await wait_for("free", "released")
+        assert not await pool.pods(nodes["free"])
+        await wait_for("blocked", "released")
+        assert datetime.now(UTC) - deleted_at >= timedelta(seconds=20)
+        assert len(await pool.pods(nodes["blocked"])) == 1
+
+        await wait_for("invalid", "Invalid: spec.nodeDrainTimeout is invalid")
+        assert not await pool.cordoned(nodes["invalid"])
+        await core.patch(resource, "invalid", {"spec": {"nodeDrainTimeout": "1h"}})
+        await wait_for("invalid", "released")
+        assert not await pool.pods(nodes["invalid"])
+
+
+async def test_second_drain_with_its_own_key_evicts_the_new_pod(core: Cluster) -> None:
+    """When a node is drained again just after its uncordon, it should evict the new pod only under a key of its own."""
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1)
+    api, throttle = await core.api_client(), EvictionThrottle(clock=lambda: 0.0)
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    first = await pool.pods(node)
+    await evict_node(api, (node, 1), await pods_of(pool), throttle=throttle)
+    await core.patch(NODES, node, {"spec": {"unschedulable": False}})
+
+    async def has_only_a_new_pod() -> bool:
+        pods = await pool.pods(node)
+        return bool(pods) and pods.keys().isdisjoint(first)
+
+    await wait_until(has_only_a_new_pod)
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    pods = await pods_of(pool)
+    assert "recreated on the node" in (await evict_node(api, (node, 1), pods, throttle=throttle)).message
+    result = await evict_node(api, (node, 2), pods, throttle=throttle)
+    assert [one.outcome for one in result.results] == [Outcome.EVICTED]
 
 
 async def test_replacements_that_tolerate_the_cordon_stay(core: Cluster) -> None:
