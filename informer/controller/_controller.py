@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from copy import deepcopy
 from functools import partial
 from itertools import chain
@@ -21,7 +21,7 @@ from informer._core.errors import (
     QuarantinedError,
     error_for_log,
 )
-from informer._core.functions import is_asynchronous, require_takes
+from informer._core.functions import require_takes
 from informer._core.objects import KubeObject, make_key
 from informer._core.problems import is_known_bad
 from informer._core.quarantined import QuarantinedObject
@@ -32,6 +32,7 @@ from informer.controller._context import Context
 from informer.controller._finalizers import remove_finalizer
 from informer.controller._metrics import ControllerMetrics
 from informer.controller._names import name_set
+from informer.controller._run import Run
 from informer.controller._runner import Runner, Work, checked_result
 from informer.controller._triggers import BACKGROUND, needs_model, require_all_objects, require_whole_objects
 from informer.controller._unselected import Unselected, require_choice
@@ -101,6 +102,8 @@ class Controller[M = KubeObject](Runner):
         self._on_deleted: Callable[[M], object] | None = None
         # Deleted objects, by key, that have not yet been passed to `on_deleted`.
         self._deleted: dict[str, list[Any]] = {}
+        # The coroutines that `on_deleted` has returned, by key, until their workers begin to await them.
+        self._deletion_calls: dict[str, Coroutine[Any, Any, object]] = {}
         self._on_quarantined: OnQuarantined | None = None
         self._reported_wrong_scope = False
         self._stored_kind: str | None = None  # read only once, because that scans a whole object
@@ -236,27 +239,23 @@ class Controller[M = KubeObject](Runner):
         return self
 
     def on_deleted(self, function: Callable[[M], object], /) -> Self:
-        """Register a function that discards in-memory state about a deleted object.
+        """Register a function that is called once for each deleted object, for example to discard in-memory state.
 
         The function is called after the object's last reconcile. It misses deletions that happen while this process
-        is not the leader, so use `finalizer` for cleanup that must not be skipped. It is also called for an object that
-        still exists, but no longer matches the informer's selectors.
+        is not the leader, or that are still queued at shutdown, and an exception is logged but not retried. So use
+        `finalizer` for cleanup that must not be skipped. The function is also called for an object that still exists,
+        but no longer matches the informer's selectors.
+
+        A coroutine is awaited like a reconcile: it occupies one of the `workers`, and is cancelled after the
+        controller's `timeout`. A recreated object is reconciled only after that call has ended.
 
         Args:
-            function: A plain function that receives the object's last known state. It replaces any function that was
-                registered earlier.
+            function: A function or coroutine function that receives the object's last known state. It replaces any
+                function that was registered earlier.
 
         Returns:
             This controller, so that calls can be chained.
-
-        Raises:
-            TypeError: `function` is a coroutine function.
         """
-        if is_asynchronous(function):
-            raise TypeError(
-                "on_deleted requires a synchronous function (def, not async def),"
-                " such as one that drops in-memory state; do slow or asynchronous cleanup in a finalizer"
-            )
         self._on_deleted = function
         return self
 
@@ -326,7 +325,9 @@ class Controller[M = KubeObject](Runner):
 
     def _begin(self, queue: UrgentQueue, item: WorkItem[str], writer: Writer, free: asyncio.Semaphore) -> Work | None:
         obj = self._find(item.key)
-        self._forget_deleted(item.key)
+        if call := self._call_on_deleted(item.key):
+            self._deletion_calls[item.key] = call
+            return self._work(queue, item, None, writer, free)
         if obj is None and item.key not in self._unselected.suspects:
             _log.debug("controller %s: there is no object %s, so it gets no run", self.name, item.key)
             self._forget(queue, item)
@@ -369,10 +370,13 @@ class Controller[M = KubeObject](Runner):
         """Call the reconcile function, first adding the controller's finalizer if the object lacks it.
 
         If the object is being deleted, call the finalize function instead, provided that the object has that
-        finalizer. Any other quarantined object can only go to the function of `on_quarantined`.
+        finalizer. Any other quarantined object can only go to the function of `on_quarantined`. Without an
+        object, await the call of `on_deleted` that `_begin` has made.
         """
         obj = writes.object
-        assert obj is not None
+        if obj is None:
+            await self._deletion_calls.pop(writes.key)
+            return None
         self._rate_limit.start(obj.key)
         has_current = self._finalizer in obj.metadata.finalizers
         has_former = not self._formerly.isdisjoint(obj.metadata.finalizers)
@@ -397,6 +401,19 @@ class Controller[M = KubeObject](Runner):
             self._rate_limit.start(obj.key)  # Adding the finalizer took time, so the rate limit counts from here.
         call = _call_with_context(self._reconcile, self._argument(obj, writes), context)
         return await checked_result(call, self._reconcile)
+
+    def _finish(
+        self, queue: UrgentQueue, item: WorkItem[str], run: Run, writes: ReconcileWriter, seconds: float
+    ) -> None:
+        __tracebackhide__ = self._reporter.sensitive  # as in `Reporter._log_failure`
+        if writes.reconciled is not None:
+            super()._finish(queue, item, run, writes, seconds)
+            return
+        # This was a call of `on_deleted`, which is neither retried nor counted as a reconcile.
+        if isinstance(outcome := run.outcome(), Exception):
+            self._log_deletion_failure(item.key, outcome)
+        self._forget(queue, item)
+        queue.add(item.key, priority=item.priority)  # The key may have a new object, or another deleted one.
 
     def _goes_to_on_quarantined(self, obj: object) -> bool:
         """Return whether the function of `on_quarantined` is the one to call for a state of an object."""
@@ -509,18 +526,30 @@ class Controller[M = KubeObject](Runner):
         if self._started:
             self._unselected.on_removed(change)
             # An object that was never valid was never reconciled, and has no state to pass to `on_deleted`.
-            if self._on_deleted and not isinstance(change.object, QuarantinedObject):
+            if self._on_deleted is not None and not isinstance(change.object, QuarantinedObject):
                 self._deleted.setdefault(change.object.key, []).append(change.object)
 
-    def _forget_deleted(self, key: str) -> None:
-        """Call `on_deleted` for each deleted object that had this key."""
-        for obj in self._deleted.pop(key, ()):
+    def _call_on_deleted(self, key: str) -> Coroutine[Any, Any, object] | None:
+        """Call `on_deleted` for each deleted object that had this key. Stop at the first coroutine, and return it."""
+        objects = self._deleted.pop(key, [])
+        while objects:
             assert self._on_deleted is not None
             try:
-                self._on_deleted(instance_of(obj))
+                result = self._on_deleted(instance_of(objects.pop(0)))
             except Exception as error:  # noqa: BLE001 - the caller's function
-                shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
-                _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
+                self._log_deletion_failure(key, error)
+                continue
+            # Do not await a task or a future, which a function such as `lambda obj: tasks.pop(obj.key)` only discards.
+            if isinstance(result, Coroutine):
+                if objects:
+                    self._deleted[key] = objects
+                return result
+        return None
+
+    def _log_deletion_failure(self, key: str, error: Exception) -> None:
+        __tracebackhide__ = self._reporter.sensitive  # as in `Reporter._log_failure`
+        shown = error_for_log(error, sensitive=self._reporter.sensitive)
+        _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
 
 
 def _call_with_context[T](function: Callable[[Any, Context], T], obj: Any, context: Context) -> T:

@@ -749,8 +749,6 @@ async def test_on_deleted_is_called_before_a_recreated_object_is_reconciled(serv
 
     def setup(_manager: Any, controller: Any) -> None:
         controller.on_deleted(lambda obj: log.append(f"gone {obj['spec']['n']}"))
-        with pytest.raises(TypeError, match="synchronous function"):
-            controller.on_deleted(slow)
 
     async with operating(server, slow, setup):
         await asyncio.sleep(3)
