@@ -5,9 +5,10 @@ import inspect
 import logging
 import math
 import time
+import traceback
 from collections.abc import Callable, Collection, Coroutine
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Final, Self
 from weakref import WeakKeyDictionary, WeakSet
 
 from attrs import define, field
@@ -17,6 +18,9 @@ from informer._core.errors import InformerError
 from informer._core.tasks import TaskGroup, create_task
 
 _log = logging.getLogger("informer.handlers")
+
+EXITS: Final = (SystemExit, KeyboardInterrupt, GeneratorExit)
+"""The exceptions with which Python ends a program or a coroutine. A background task must let them propagate."""
 
 
 # The goal is to block the event loop for at most 5 ms. A slice is much shorter because its last item still has to
@@ -147,19 +151,21 @@ class BackgroundTasks:
         """Open the group in a new task that owns it until `stop()` is called.
 
         Args:
-            name: The name of the new task.
+            name: What the tasks belong to, such as `informer pods.v1`, for the log and the new task's name.
             on_failure: A function or coroutine function that receives the exception of a failed task, after all
-                other tasks have ended.
+                other tasks have ended. Without it, the exception's type is logged.
         """
         entered = asyncio.get_running_loop().create_future()
-        self._host = create_task(self._run(entered, on_failure), name=name)
+        self._host = create_task(self._run(name, entered, on_failure), name=f"lifetime of {name}")
         try:
             await entered
         except asyncio.CancelledError:
             self._stopping.set()
             raise
 
-    async def _run(self, entered: asyncio.Future[None], on_failure: Callable[[BaseException], object] | None) -> None:
+    async def _run(
+        self, name: str, entered: asyncio.Future[None], on_failure: Callable[[BaseException], object] | None
+    ) -> None:
         try:
             async with self:
                 if not entered.done():
@@ -170,8 +176,10 @@ class BackgroundTasks:
         except BaseException as error:
             if on_failure is not None:
                 await call_back(on_failure, error, "on_failure")
-            if not isinstance(error, Exception):
-                raise  # SystemExit and KeyboardInterrupt end the program
+            if isinstance(error, EXITS):
+                raise
+            if on_failure is None:
+                _log.error("an unexpected %s has stopped the %s; stopped() returns it", type_and_place(error), name)
 
     async def stop(self) -> None:
         """Cancel the tasks of a group that was opened with `start()`, and wait for them. This method is idempotent.
@@ -303,6 +311,12 @@ async def call_back[T](callback: Callable[[T], object], value: T, name: str) -> 
         if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
             raise
         _log.exception("%s failed", name)
+
+
+def type_and_place(error: BaseException) -> str:
+    """Return an exception's type and the line that raised it, but not its message, which may quote a Secret."""
+    places = [f" at {frame.f_code.co_filename}:{line}" for frame, line in traceback.walk_tb(error.__traceback__)]
+    return type(error).__name__ + (places[-1] if places else "")
 
 
 def plain(error: BaseException) -> BaseException:

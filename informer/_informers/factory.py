@@ -134,7 +134,7 @@ class InformerFactory:
         wrap: A function that wraps the source of every informer, for example in a filter. The wrapper sees the
             objects before they are validated.
         on_failure: Called with the unexpected exception that stopped a factory that was started with `start()`. It
-            may be a coroutine function.
+            may be a coroutine function. By default, the exception's type is logged as an error.
 
     Raises:
         TypeError: `api_client` is not an async API client, or `on_failure` is not a function of one argument.
@@ -183,7 +183,7 @@ class InformerFactory:
         Raises:
             RuntimeError: The factory was already entered or started.
         """
-        await self._new_lifetime().start("lifetime of informers", self._on_failure)
+        await self._new_lifetime().start("informers", self._on_failure)
 
     async def stop(self) -> None:
         """Stop all informers of a factory that was started with `start()`, normally within a second.

@@ -55,7 +55,7 @@ class SharedInformer[T]:
             `DegradedListerWatcher` to validate the objects.
         options: The informer's settings. The default is `InformerOptions()`.
         on_failure: Called with the unexpected exception that stopped an informer that was started with `start()`. It
-            may be a coroutine function.
+            may be a coroutine function. By default, the exception's type is logged as an error.
 
     Raises:
         TypeError: `on_failure` is not a function of one argument.
@@ -108,7 +108,7 @@ class SharedInformer[T]:
         """
         lifetime = self._runtime.live_in(BackgroundTasks())
         try:
-            await lifetime.start(f"lifetime of informer {self.name}", self._on_failure)
+            await lifetime.start(f"informer {self.name}", self._on_failure)
         except asyncio.CancelledError:
             self._runtime.end(None)
             raise

@@ -119,11 +119,35 @@ async def test_crash_reaches_the_failure_callback_without_cancelling_the_caller(
     assert isinstance(cause, Bug)
     assert failures == ([] if form == "none" else [cause])
     assert ("on_failure failed" in caplog.text) == (form == "one that raises")
+    assert ("an unexpected Bug at " in caplog.text) == (form == "none")
     await host.stop()
     task = asyncio.current_task()
     assert task is not None
     assert task.cancelling() == 0
     assert_no_leaked_tasks()
+
+
+class Abort(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("in_thread", [False, True])
+async def test_fatal_error_is_logged_without_its_message(host, in_thread, caplog: pytest.LogCaptureFixture) -> None:
+    """When a handler raises a BaseException and there is no `on_failure`, it should log the type and the line once."""
+
+    def abort(_obj: KubeObject) -> None:
+        raise Abort("hunter2")
+
+    host, informer_of = host()
+    await host.start()
+    informer_of().add_handler(on_add=abort, in_thread=in_thread)
+    assert isinstance(await host.stopped(), Abort)
+    await host.stop()
+    (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
+    assert record.message.startswith(f"an unexpected Abort at {__file__}:")
+    assert "hunter2" not in caplog.text
+    lifetime = host._setup.lifetime if isinstance(host, InformerFactory) else host._runtime.lifetime
+    assert lifetime._host.exception() is None, "asyncio would log this exception, with its message"
 
 
 async def test_handler_can_call_stop(host) -> None:
