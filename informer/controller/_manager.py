@@ -27,7 +27,7 @@ from informer._client.http.api_client import find_api_client
 from informer._client.http.lazy_client import LazyTransport
 from informer._client.http.transport import CallsApi, Transport
 from informer._core import logs
-from informer._core._aio import plain
+from informer._core._aio import EXITS, plain, type_and_place
 from informer._core.arguments import require_string, wrong_type
 from informer._core.functions import require_takes
 from informer._core.seconds import as_seconds
@@ -336,6 +336,8 @@ class Manager:
             )
         entered = asyncio.get_running_loop().create_future()
         self._host = create_task(self._run_without_body(entered), name=f"manager {self.name}")
+        # Unless `stop` retrieves the exception, asyncio would log it again, with its message.
+        self._host.add_done_callback(lambda host: host.cancelled() or host.exception())
         try:
             await entered
         except asyncio.CancelledError:
@@ -348,12 +350,16 @@ class Manager:
                 if not entered.done():
                     entered.set_result(None)
                 await self.run()
-        except Exception as error:
+        except (asyncio.CancelledError, *EXITS):
+            raise
+        except BaseException as error:
             if not entered.done():
                 entered.set_exception(error)
                 return
             if not entered.cancelled():  # If `start` was cancelled, its caller no longer needs the manager.
-                self._end_process(f"manager {self.name} has ended: {type(error).__name__}: {error}")
+                # Only a BaseException gets here from a reconcile or a handler, so only its message can quote an object.
+                cause = f"{type(error).__name__}: {error}" if isinstance(error, Exception) else type_and_place(error)
+                self._end_process(f"manager {self.name} has ended: {cause}")
             raise
         finally:
             entered.cancel()  # Unblock `start` if SIGTERM arrived before the manager was entered.
