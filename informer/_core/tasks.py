@@ -7,8 +7,9 @@ A task factory also sees every exception that leaves a task. `QuietTask` keeps i
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
+from types import CoroutineType, FrameType, GeneratorType
 from typing import Any
 
 from informer._core.errors import error_for_log
@@ -127,3 +128,16 @@ def _start_later[T](
     # Avoid a "never awaited" warning if the task is cancelled before it starts.
     task.add_done_callback(close)
     return task
+
+
+def frames_of(awaitable: object) -> Iterator[FrameType]:
+    """Yield the frames of a suspended coroutine and of those that it awaits, from the outermost inwards."""
+    while True:
+        if isinstance(awaitable, CoroutineType):
+            frame, awaitable = awaitable.cr_frame, awaitable.cr_await
+        elif isinstance(awaitable, GeneratorType):
+            frame, awaitable = awaitable.gi_frame, awaitable.gi_yieldfrom
+        else:
+            return
+        if frame is not None:
+            yield frame

@@ -1,8 +1,8 @@
 """Describe where a suspended coroutine is waiting, without showing the value of any variable."""
 
-from collections.abc import Iterator
 from pathlib import Path
-from types import CoroutineType, FrameType, GeneratorType
+
+from informer._core.tasks import frames_of
 
 _MAX_FRAMES = 20
 
@@ -12,7 +12,7 @@ def describe_awaits(coroutine: object) -> str:
 
     The chain starts at the caller's own function. It ends at a future, so it does not continue into another task.
     """
-    frames = [*_frames(coroutine)]
+    frames = [*frames_of(coroutine)]
     while len(frames) > 1 and frames[0].f_globals.get("__package__") == __package__:
         del frames[0]
     places = [
@@ -20,15 +20,3 @@ def describe_awaits(coroutine: object) -> str:
         for frame in frames[:_MAX_FRAMES]
     ]
     return " -> ".join(places)
-
-
-def _frames(awaitable: object) -> Iterator[FrameType]:
-    while True:
-        if isinstance(awaitable, CoroutineType):
-            frame, awaitable = awaitable.cr_frame, awaitable.cr_await
-        elif isinstance(awaitable, GeneratorType):
-            frame, awaitable = awaitable.gi_frame, awaitable.gi_yieldfrom
-        else:
-            return
-        if frame is not None:
-            yield frame

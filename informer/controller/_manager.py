@@ -372,6 +372,9 @@ class Manager:
         reconcile function's own asyncio task, it returns immediately, because the shutdown waits for that reconcile.
         Do not call it in the `finally` block of a `task`, where it would delay a shutdown by the whole grace period.
 
+        If an elected leader's call of `asyncio.to_thread` outlasts the grace period, this returns without releasing
+        the Lease. The process is then terminated before the Lease expires, unless the call has returned.
+
         Raises:
             Exception: The error with which the manager had already failed, if it was started with `start()`.
         """

@@ -7,6 +7,7 @@ from typing import Any
 from attrs import frozen
 lazy import aiohttp
 
+from informer._core.daemon_threads import ThreadPerJob
 from informer._core.errors import ApiError
 from informer._core.loop_thread import abort_connections
 
@@ -34,6 +35,7 @@ class DirectClient:
     def __init__(self) -> None:
         self._loop = asyncio.EventLoop()  # asyncio logs this step, so it may have to happen in another thread.
         self._loop.set_debug(False)
+        self._loop.set_default_executor(ThreadPerJob())  # for DNS lookups after the main thread has returned
         self._session: aiohttp.ClientSession | None = None
 
     def request(self, route: Route, method: str, path: str, *, timeout: float, body: str | None = None) -> bytes:

@@ -55,9 +55,8 @@ class LeaderElector:
     Plain threads and `run_in_executor` are not noticed.
 
     While the event loop is blocked, a thread renews the Lease, and logs a warning that names the blocking code. It gives
-    up once one task has held the loop for eight times `lease_duration` without a renewal by the loop. The thread does
-    not renew credentials. It does not run under gevent, nor for a client that is wrapped, subclassed or has a custom
-    session.
+    up once one task has kept the loop from renewing for eight times `lease_duration`. The thread does not renew
+    credentials. It does not run under gevent, nor for a client that is wrapped, subclassed or has a custom session.
 
     Do not delete a Lease that is held. As in client-go, a standby may then create a new Lease at once, and there are two
     leaders for a few seconds, until the old leader next tries to renew.

@@ -101,6 +101,7 @@ class ElectedLeadership:
         self._grace = (lease_duration - renew_deadline) / 2
         self._on_fatal = on_fatal
         self._clock = clock
+        self._loop = asyncio.get_running_loop()
         self._lock = threading.Lock()
         self._suspended = clock.suspended  # The suspended time as of when the timers were last set.
         self._valid_until = -math.inf
@@ -109,7 +110,7 @@ class ElectedLeadership:
         self._watchdog = Watchdog(self._end_process)
         # The watchdog counts real time, in which the Lease of a test on virtual time does not expire. It would
         # terminate the whole test run at a breakpoint, or on a slow machine.
-        has_virtual_time = isinstance(asyncio.get_running_loop(), VirtualTime)
+        has_virtual_time = isinstance(self._loop, VirtualTime)
         self._spares_process = has_virtual_time and on_fatal is exit_process
         self._at_deadline = Watchdog(self._find_culprit)
         self._taken = ""
@@ -177,13 +178,14 @@ class ElectedLeadership:
             self.lose(f"the machine was suspended for {self._clock.suspended - self._suspended:.0f} s")
 
     def lose(self, taken: str) -> None:
-        """Cancel the block now. `taken` is the reason to report."""
+        """End the term now, and cancel the block. `taken` is the reason to report. Any thread can call this."""
         with self._lock:
             if self._is_final:
                 return
             self._taken = taken
+            self._is_final = True
             self._set_deadline(self._clock())
-        self._cancel_at_deadline()
+            self._loop.call_soon_threadsafe(self._cancel_at_deadline)
 
     def end(self) -> None:
         """End the term and stop the timers, because the block has exited.
@@ -198,12 +200,12 @@ class ElectedLeadership:
             self._timer.cancel()
         self._at_deadline.cancel()
         self.blocked.stop()
-        if not self.lost:
-            self._taken = "it was given back"
         if self.thread_calls.are_running():
             self.keep_lease()
         else:
             self._watchdog.cancel()
+        if not self.lost and not self._taken:
+            self._taken = "it was left to expire" if self.keeps_lease else "it was given back"
         self.ended.set()
 
     def _postpone_deadline(self, sent_at: float) -> None:
@@ -220,13 +222,15 @@ class ElectedLeadership:
         """Cancel the block if the deadline has come. Otherwise look again then, because a thread may have moved it."""
         if self._timer is not None:
             self._timer.cancel()
+        if self.lost or self.ended.is_set():
+            return
         with self._lock:
             if self.seconds_left > EARLY:
                 when = self._valid_until - self._clock.suspended
-                self._timer = asyncio.get_running_loop().call_at(when, self._cancel_at_deadline)
+                self._timer = self._loop.call_at(when, self._cancel_at_deadline)
                 return
             self._is_final = True
-        self.timeout.reschedule(asyncio.get_running_loop().time())
+        self.timeout.reschedule(self._loop.time())
 
     def _find_culprit(self) -> None:
         # If this thread is late too, the whole process was paused, and the code that is running now is not to blame.

@@ -73,6 +73,7 @@ class Lease:
     `on_reconnect` is called when a request succeeds after a failed one. A 404 or 409 counts as a success here.
 
     Attributes:
+        identity: This process's `holderIdentity`.
         path: The URL path of the Lease.
         own_records: The records that this process sent recently.
         route: How the latest request reached the server, or None if only the client itself can repeat that.
@@ -94,7 +95,7 @@ class Lease:
         self._idle_original: Transport | None = None
         """The client of which `_idle_api` is a copy."""
         self._namespace, self._name = namespace, name
-        self._identity, self._duration = identity, duration
+        self.identity, self._duration = identity, duration
         self.request_timeout = self._release_timeout = request_timeout
         self._on_reconnect = on_reconnect
         self.clock = LeaseClock()
@@ -138,7 +139,7 @@ class Lease:
         if ours:
             self.own_records.add(before)
         record = {
-            "holderIdentity": self._identity,
+            "holderIdentity": self.identity,
             "leaseDurationSeconds": self._duration,
             "acquireTime": before["acquireTime"] if ours else now,
             "renewTime": now,

@@ -10,8 +10,8 @@
 
 The thread shares this state with the loop, and nothing else:
 
-- The deadline of the term, under the lock of `ElectedLeadership`. Both sides can postpone it, but only the loop can
-  make it final.
+- The deadline of the term, under the lock of `ElectedLeadership`. Both sides can postpone it, or end the term if
+  another process holds the Lease. A deadline that has passed is final for the thread.
 - The records that this process has written, under the lock of `OwnRecords`.
 - Without a lock, single attributes that are replaced as a whole: `Lease.route`, `ElectedLeadership.renewals` and
   `last_error`, and the measurements of `BlockedLoop`. A stale value changes only whether the thread tries, and what
@@ -56,7 +56,7 @@ class StandIn:
         self._lease = lease
         self._leadership = leadership
         self._loop = asyncio.get_running_loop()
-        self._interval = retry_period / 4
+        self._interval = min(retry_period, renew_deadline - retry_period) / 4
         # The loop gets the first quarter of the time between a renewal's due date and the deadline.
         self._overdue_at_seconds_left = (renew_deadline - retry_period) * 3 / 4
         self._patience_seconds = PATIENCE_IN_LEASES * lease_duration
@@ -112,7 +112,7 @@ class StandIn:
             sent_at = self._extend(client, route)
         except ApiError as error:
             if error.status != 409:  # A conflict means that the loop was faster, or that another process holds it.
-                self._leadership.last_error = str(error)
+                self._leadership.last_error = self._leadership.last_error or str(error)
             return
         if sent_at is not None and self._leadership.extended(sent_at):
             self._warn()
@@ -120,9 +120,13 @@ class StandIn:
     def _extend(self, client: DirectClient, route: Route) -> float | None:
         """Extend this process's record. Return the time before the write, or None if there is nothing to extend."""
         lease, leadership = self._lease, self._leadership
-        answer = client.request(route, "GET", lease.path, timeout=leadership.seconds_left)
+        # The connection may have died since the last extension, so leave time for another attempt.
+        answer = client.request(route, "GET", lease.path, timeout=leadership.seconds_left / 2)
         stored = decode_lease(f"GET lease {lease}", answer)
         record = stored.get("spec") or {}
+        holder = record.get("holderIdentity")
+        if holder and holder != lease.identity:
+            leadership.lose(f"{holder!r} holds it")
         if record not in lease.own_records or leadership.seconds_left <= 0:
             return None
         extension = {**record, "renewTime": micro_time()}

@@ -8,6 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, ContextVar
 from functools import partial
+from types import FrameType
+
+from informer._core.tasks import frames_of
 
 _POLL_SECONDS = 0.05
 
@@ -17,15 +20,18 @@ class ThreadCalls:
 
     asyncio keeps no list of such calls, and its executor belongs to the program. But it passes each call to its thread
     as a `partial` of `Context.run`, with a copy of the caller's context. So `collecting` marks that context, and
-    `are_running` looks for the mark on the stacks of all threads. `run_in_executor` and plain threads have no context.
+    `are_running` looks for the mark on the stacks of all threads. A call that is still queued for a thread is found on
+    the stack of the task that awaits it. `run_in_executor` and plain threads have no context.
     """
 
     def __init__(self) -> None:
         self._mark = ContextVar[bool]("inside a term of leadership")
+        self._loop: asyncio.AbstractEventLoop | None = None
 
     @contextmanager
     def collecting(self) -> Iterator[None]:
         """Count the calls that begin in this block, or in a task that was created in it."""
+        self._loop = asyncio.get_running_loop()
         token = self._mark.set(True)
         try:
             yield
@@ -34,16 +40,22 @@ class ThreadCalls:
                 self._mark.reset(token)
 
     def are_running(self) -> bool:
-        """Return whether a thread is executing such a call now. This can be called from any thread."""
+        """Return whether such a call has begun and has not returned. This can be called from any thread."""
         # Search every frame, because tools such as Sentry wrap the jobs of an executor.
-        frames = (frame for top in sys._current_frames().values() for frame, _ in traceback.walk_stack(top))
-        of_functions = (frame for frame in frames if frame.f_code.co_flags & inspect.CO_OPTIMIZED)
+        of_functions = (frame for frame in self._frames() if frame.f_code.co_flags & inspect.CO_OPTIMIZED)
         return any(self._is_call(value) for frame in of_functions for value in frame.f_locals.values())
 
     async def wait(self) -> None:
         """Wait until no such call is running."""
         while self.are_running():  # noqa: ASYNC110 - an abandoned call has no future left to wait for
             await asyncio.sleep(_POLL_SECONDS)
+
+    def _frames(self) -> Iterator[FrameType]:
+        for top in sys._current_frames().values():
+            yield from (frame for frame, _ in traceback.walk_stack(top))
+        for task in asyncio.all_tasks(self._loop) if self._loop else ():
+            if self._mark in task.get_context():
+                yield from frames_of(task.get_coro())
 
     def _is_call(self, value: object) -> bool:
         if type(value) is not partial:  # `isinstance` would call the code of a proxy

@@ -183,6 +183,25 @@ async def test_thread_uses_the_clients_proxy(server, fatal, kind, tmp_path):
 
 
 @in_real_time
+async def test_thread_replaces_a_silent_connection(server, api, fatal):
+    """When one of the thread's requests gets no response, it should try again in time."""
+
+    def block():
+        server.faults.add(match("get", LEASES), faults.NoAnswer())
+        time.sleep(LONG_BLOCK)
+
+    await survives(api, fatal, block)
+
+
+@in_real_time
+async def test_thread_is_in_time_with_a_long_retry_period(api, fatal):
+    """When `retry_period` is almost as long as `renew_deadline`, a blocked leader should keep its Lease."""
+    async with elector(api, fatal, lease_duration=8, renew_deadline=7, retry_period=5.6).lead() as leadership:
+        time.sleep(7.5)
+        leadership.check()
+
+
+@in_real_time
 @pytest.mark.parametrize("role", ["reconcile", "check"])
 async def test_neighbours_of_a_blocking_object_are_served(server, api, fatal, role, caplog, monkeypatch):
     """When one object's reconcile or check blocks the event loop for longer than the Lease lasts, repeated warnings
@@ -294,10 +313,24 @@ async def test_thread_only_extends_its_own_record(server, api, fatal, change):
 
 
 @in_real_time
+async def test_term_ends_once_the_thread_sees_another_holder(server, api, fatal):
+    """When the thread reads that another process holds the Lease, the term should end before the renew deadline."""
+    with pytest.raises(NotLeaderError, match="'other' holds it"):
+        async with elector(api, fatal).lead() as leadership:
+            server.patch(LEASES, "operator", {"spec": CHANGES["taken"]}, namespace="default")
+            with pytest.raises(NotLeaderError, match="'other' holds it"):
+                while True:
+                    leadership.check()
+                    time.sleep(0.01)
+            await asyncio.sleep(60)
+
+
+@in_real_time
 @pytest.mark.parametrize("verb", ["get", "update"])
 async def test_late_response_does_not_revive_the_term(server, api, fatal, verb):
     """When the thread's request is answered only after the deadline, the term should stay over."""
-    reason = await ends(api, fatal, lambda: server.faults.add(match(verb, LEASES), faults.Delay(RENEW_DEADLINE)))
+    delay = faults.Delay(RENEW_DEADLINE)
+    reason = await ends(api, fatal, lambda: server.faults.add(match(verb, LEASES), delay, times=None))
     assert "TimeoutError" in reason
 
 

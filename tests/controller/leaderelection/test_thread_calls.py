@@ -170,6 +170,30 @@ async def test_shutdown_waits_for_a_tasks_call(server, api, fatal, driver):
     assert (record(server)["holderIdentity"], fatal.reasons) == ("", [])
 
 
+async def test_shutdown_waits_for_a_call_that_is_still_queued(server, api, fatal, driver):
+    """When a manager stops while a task's shielded call waits for a free thread, it should keep the Lease until that
+    call has run.
+    """
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    queued, holders = asyncio.Event(), []
+
+    async def write():
+        call = asyncio.shield(asyncio.to_thread(lambda: holders.append(record(server)["holderIdentity"])))
+        queued.set()
+        await call
+
+    occupying = asyncio.create_task(asyncio.to_thread(driver))
+    manager = new_manager(api, fatal)
+    await manager.start()
+    manager.task(write)
+    await queued.wait()
+    stopping = asyncio.create_task(manager.stop())
+    await asyncio.sleep(1)
+    driver.may_end.set()
+    await asyncio.gather(occupying, stopping)
+    assert (holders, record(server)["holderIdentity"]) == (["me"], "")
+
+
 async def test_call_that_outlasts_the_grace_period_keeps_the_lease(server, api, fatal, driver):
     """When a task's call outlasts `grace_period`, the Lease should be left to expire, and the process should end."""
     manager = new_manager(api, fatal, grace_period=0.2)
