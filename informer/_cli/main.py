@@ -2,6 +2,8 @@
 
 import argparse
 import asyncio
+import atexit
+import gc
 import logging
 import os
 import sys
@@ -25,6 +27,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         options = parse(None if arguments is None else list(arguments))
         verbose = options.verbose
+        if arguments is None:  # the process exists only for this command
+            _exit_quickly(options)
         with _log(options):
             return asyncio.run(execute(options))
     except KeyboardInterrupt:
@@ -60,6 +64,13 @@ async def _run(options: argparse.Namespace) -> int:
             return await watch.run(options)
         case _:
             return await demo.run(options)
+
+
+def _exit_quickly(options: argparse.Namespace) -> None:
+    """Skip the garbage collection of all modules at exit, which takes about a fifth of a short command's CPU time."""
+    if options.command == "scan" and options.model is not None:
+        return  # the user's module may have left a file open, which only that collection would flush
+    atexit.register(gc.freeze)
 
 
 def _fail(message: str) -> int:

@@ -4,9 +4,9 @@ import argparse
 import sys
 import textwrap
 from contextlib import suppress
-from importlib.metadata import version
 from pathlib import Path
 from typing import NoReturn
+lazy from importlib.metadata import version
 
 from informer._cli import drain_options
 from informer._cli.checks import parse_check

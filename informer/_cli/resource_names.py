@@ -63,10 +63,19 @@ async def _in_group(discovery: Discovery, name: str, rest: str) -> Sequence[Kind
 
 
 async def _anywhere(discovery: Discovery, name: str) -> Sequence[Kind]:
+    if in_core := await _in_core(discovery, name):
+        return in_core  # the core group wins, so save the request for each version of every other group
     for kinds in await discovery.everything():
         if found := _named(kinds, name):
             return [kind for kind in found if not kind.group] or found
     return ()
+
+
+async def _in_core(discovery: Discovery, name: str) -> Sequence[Kind]:
+    """Return the core kinds with this name. Short names do not count, because any group's other names precede them."""
+    preferred = (await discovery.versions(""))[:1]
+    kinds = await discovery.kinds_of(("", version) for version in preferred)
+    return [kind for kind in kinds if kind.is_called(name)]
 
 
 def _only(kinds: Sequence[Kind], text: str, verb: str) -> Resource:

@@ -72,6 +72,31 @@ async def test_full_name_costs_one_request(server: FakeApiServer) -> None:
     assert [request.path for request in server.requests] == ["/apis/hypershift.openshift.io/v1beta1"]
 
 
+@pytest.mark.parametrize("name", ["pods", "pod", "Pod"])
+async def test_core_name_asks_no_other_group(server: FakeApiServer, name: str) -> None:
+    """When the CLI looks up a resource of the core group, it should not read the discovery of any other group."""
+    async with server.api_client() as api:
+        assert await resolve(api, name) == PODS
+    assert [request.path for request in server.requests] == ["/api", "/api/v1"]
+
+
+async def test_core_short_name_cannot_shadow_another_groups_name(server: FakeApiServer) -> None:
+    """When a core resource's short name is also the plural of a CRD, it should resolve to the CRD's resource."""
+    pods = {"name": "pods", "kind": "Pod", "namespaced": True, "verbs": ["list"], "shortNames": ["nodepools"]}
+    is_core = match(when=lambda request: request.path == "/api/v1")
+    server.faults.add(is_core, faults.Answer(200, {"kind": "APIResourceList", "resources": [pods]}), times=None)
+    async with server.api_client() as api:
+        assert await resolve(api, "nodepools") == NODEPOOLS
+
+
+async def test_failing_core_discovery_does_not_hide_a_custom_resource(server: FakeApiServer) -> None:
+    """When the core group's resources cannot be read, it should still resolve the name of a custom resource."""
+    is_core = match(when=lambda request: request.path == "/api/v1")
+    server.faults.add(is_core, faults.Answer(503, {"kind": "Status", "code": 503}), times=None)
+    async with server.api_client() as api:
+        assert await resolve(api, "nodepools") == NODEPOOLS
+
+
 async def test_ambiguous_name_lists_the_candidates(server: FakeApiServer) -> None:
     """When two API groups both have a resource called `nodepools`, `resolve` should raise an error that lists both
     fully qualified names.
