@@ -24,6 +24,7 @@ from tests.bench.rows import (
     KEYS,
     LARGE_OBJECTS,
     MANY_OBJECTS,
+    ONE_POD_RUNS,
     OTHERS,
     PAIRS,
     QUARANTINED,
@@ -34,6 +35,7 @@ from tests.bench.rows import (
     TABLE,
     Row,
     busy,
+    switching,
 )
 from tests.bench.runs import LeftOutError, compare, measure, once, serving
 
@@ -80,10 +82,12 @@ def _real(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def _blocking(options: argparse.Namespace) -> dict[str, Any]:
-    rows = [*IN_THREAD, *map(busy, IN_THREAD)]
+    # With one pod, the memory and the CPU time of a process are those of its imports and its connection. These runs
+    # come first, because they also fill the bytecode cache, and their medians ignore the run that does so.
+    one_pod = compare(IN_THREAD, 1, [], ONE_POD_RUNS)
+    rows = [*IN_THREAD, *map(busy, IN_THREAD), *map(switching, IN_THREAD)]
     part = _part(rows, options.objects or 5_000, [[QUIET, QUIET]], options.runs)  # one second of events
-    # With one pod, the memory and the CPU time of a process are those of its imports and its connection.
-    return part | {"one_pod": compare(IN_THREAD, 1, [], options.runs), "kubernetes": version("kubernetes")}
+    return part | {"one_pod": one_pod, "kubernetes": version("kubernetes")}
 
 
 def _instructions(_: argparse.Namespace) -> dict[str, Any]:
@@ -167,12 +171,10 @@ def _options() -> argparse.Namespace:
 
 
 def _machine() -> dict[str, Any]:
-    info = Path("/proc/cpuinfo")
-    models = [line.partition(": ")[2] for line in info.read_text().splitlines() if line.startswith("model name")]
     packages = ("kubernetes-asyncio", "aiohttp", "msgspec", "attrs")
     return {
         "release": informer.__version__,
-        "processor": models[0] if models else platform.machine(),
+        "processor": report.processor(),
         "cores": os.cpu_count(),
         "python": platform.python_version(),
         "versions": ", ".join(f"{package} {version(package)}" for package in packages),

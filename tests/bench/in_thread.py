@@ -1,6 +1,6 @@
 """One measurement of a program without an event loop: `python -m tests.bench.in_thread '{"way": "watch", ...}'`.
 
-The program has an official client and caches all pods in a background thread, while its main thread sleeps or computes.
+The program caches all pods in a background thread, while its main thread sleeps or computes.
 It imports only what its way needs, so that the memory of the process can be compared.
 """
 
@@ -12,11 +12,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Any
-
-from kubernetes.client import ApiClient, CoreV1Api, V1Pod
-from kubernetes.config import new_client_from_config
 
 from tests.bench.process import Bursts, bring_updates, cpu, resident
 
@@ -56,15 +52,23 @@ class Handler:
             self.finished.set()
 
 
-Start = Callable[[ApiClient, Handler], None]
+Start = Callable[[Handler], None]
 
 
-def _watch() -> Start:
+def _official_client(kubeconfig: str) -> Any:
+    from kubernetes.client import CoreV1Api
+    from kubernetes.config import new_client_from_config
+
+    return CoreV1Api(new_client_from_config(kubeconfig))
+
+
+def _watch(kubeconfig: str) -> Start:
     """The usual loop: one list, then `Watch`, and a dict as the cache."""
     from kubernetes.watch import Watch
 
-    def run(client: ApiClient, handler: Handler) -> None:
-        list_pods = CoreV1Api(client).list_pod_for_all_namespaces
+    list_pods = _official_client(kubeconfig).list_pod_for_all_namespaces
+
+    def run(handler: Handler) -> None:
         listed = list_pods()
         cache = {(pod.metadata.namespace, pod.metadata.name): pod for pod in listed.items}
         handler.synced()
@@ -75,14 +79,16 @@ def _watch() -> Start:
             cache[metadata.namespace, metadata.name] = event["object"]
             handler.updated(metadata.resource_version)
 
-    return lambda *arguments: threading.Thread(target=run, args=arguments, daemon=True).start()
+    return lambda handler: threading.Thread(target=run, args=[handler], daemon=True).start()
 
 
-def _official_informer() -> Start:
+def _official_informer(kubeconfig: str) -> Start:
     from kubernetes.informer import ADDED, MODIFIED, SharedInformer
 
-    def start(client: ApiClient, handler: Handler) -> None:
-        pods = SharedInformer(CoreV1Api(client).list_pod_for_all_namespaces)
+    list_pods = _official_client(kubeconfig).list_pod_for_all_namespaces
+
+    def start(handler: Handler) -> None:
+        pods = SharedInformer(list_pods)
         # It has no way to wait for the sync, but it fills its cache just before it calls the first handler.
         pods.add_event_handler(ADDED, lambda _: handler.synced())
         pods.add_event_handler(ADDED, handler.added)
@@ -92,13 +98,25 @@ def _official_informer() -> Start:
     return start
 
 
-def _blocking(model: type | None = None) -> Start:
+def _blocking_alone(kubeconfig: str) -> Start:
+    from informer.blocking import connect
+
+    return _blocking(connect(kubeconfig))
+
+
+def _blocking_with_a_model(kubeconfig: str) -> Start:
+    from kubernetes.client import V1Pod
+
+    return _blocking(_official_client(kubeconfig), V1Pod)
+
+
+def _blocking(client: Any, model: type | None = None) -> Start:
     import aiohttp  # noqa: F401 - `start` would import it, and no way is timed with its imports
 
     from informer import Resource
     from informer.blocking import InformerFactory
 
-    def start(client: ApiClient, handler: Handler) -> None:
+    def start(handler: Handler) -> None:
         factory = InformerFactory(client)
         started.append(factory)
         factory.start()
@@ -114,19 +132,20 @@ def _blocking(model: type | None = None) -> Start:
     return start
 
 
-WAYS: dict[str, Callable[[], Start]] = {
+WAYS: dict[str, Callable[[str], Start]] = {
     "watch": _watch,
     "official informer": _official_informer,
-    "blocking": _blocking,
-    "blocking with a model": partial(_blocking, V1Pod),
+    "blocking alone": _blocking_alone,
+    "blocking": lambda kubeconfig: _blocking(_official_client(kubeconfig)),
+    "blocking with a model": _blocking_with_a_model,
 }
-"""Each function imports what its way needs, and returns the function that starts it."""
+"""Each function imports what its way needs, reads the kubeconfig, and returns the function that starts it."""
 
 
-def _observe(start: Start, client: ApiClient, go: str, objects: int, bursts: Bursts) -> dict[str, Any]:
+def _observe(start: Start, go: str, objects: int, bursts: Bursts) -> dict[str, Any]:
     handler = Handler(objects)
     began, cpu_before = time.perf_counter(), cpu()
-    start(client, handler)
+    start(handler)
     handler.wait()
     figures: dict[str, Any] = {
         "objects": {
@@ -147,12 +166,23 @@ def _observe(start: Start, client: ApiClient, go: str, objects: int, bursts: Bur
     return figures
 
 
-def measure(way: str, kubeconfig: str, go: str, objects: int, bursts: Bursts, *, busy: bool = False) -> dict[str, Any]:
+def measure(
+    way: str,
+    kubeconfig: str,
+    go: str,
+    objects: int,
+    bursts: Bursts,
+    *,
+    busy: bool = False,
+    switch_seconds: float | None = None,
+) -> dict[str, Any]:
     """Return the costs of the first list, and of each burst. If `busy`, the main thread runs Python code throughout."""
-    start, client = WAYS[way](), new_client_from_config(kubeconfig)
+    if switch_seconds is not None:
+        sys.setswitchinterval(switch_seconds)
+    start = WAYS[way](kubeconfig)
     gc.collect()
     with ThreadPoolExecutor(1) as observer:
-        figures = observer.submit(_observe, start, client, go, objects, bursts)
+        figures = observer.submit(_observe, start, go, objects, bursts)
         while busy and not figures.done():
             for _ in range(10_000):
                 pass

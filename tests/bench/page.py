@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests.bench import chart, drain, report
+from tests.bench import chart, commands, drain, report
 from tests.bench.operators import __main__ as operators
 from tests.bench.operators import startup
 
@@ -17,6 +17,7 @@ def files() -> dict[Path, str]:
     tables = report.page_tables(results)
     tables["operators"] = operators.document(_stored("operators"))
     tables["drains"] = drain.comparison(_stored("drains")["scenes"])
+    tables |= commands.page_tables(_stored("commands"))
     if (DOCS / "performance-startup.json").exists():
         tables["start-up"] = startup.document(_stored("startup"))
     page = (DOCS / "performance.md").read_text()

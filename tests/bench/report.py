@@ -1,9 +1,11 @@
 """Formats the parts of `performance-results.json` as Markdown tables, for the terminal and for the manual."""
 
+import platform
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
-from tests.bench.rows import IN_THREAD, PAIRS, busy
+from tests.bench.rows import IN_THREAD, ONE_POD_RUNS, PAIRS, busy, switching
 
 Results = dict[str, Any]
 
@@ -51,6 +53,12 @@ def table(heads: Sequence[str], rows: Iterable[Sequence[str]], method: str) -> s
 def describe_runs(runs: int) -> str:
     """Return the words with which the method of a table begins."""
     return "One run" if runs == 1 else f"Medians of {runs} runs"
+
+
+def processor() -> str:
+    """Return the name of this machine's processor."""
+    lines = Path("/proc/cpuinfo").read_text().splitlines()
+    return next((line.partition(": ")[2] for line in lines if line.startswith("model name")), platform.machine())
 
 
 def shortfall(costs: dict[str, float], rate: int) -> str:
@@ -126,6 +134,7 @@ def _models(part: Results) -> str:
 def _blocking(part: Results) -> str:
     found, alone = ({row["row"]: row for row in part[key]} for key in ("rows", "one_pod"))
     idle_rows, busy_rows = [found[row.name] for row in IN_THREAD], [found[busy(row).name] for row in IN_THREAD]
+    switching_rows = [found[switching(row).name] for row in IN_THREAD]
     alone_rows = [alone[row.name] for row in IN_THREAD]
 
     def line(label: str, rows: Sequence[Results], key: str, digits: int, span: str = "objects") -> list[str]:
@@ -134,13 +143,13 @@ def _blocking(part: Results) -> str:
     [(rate, _)] = part["bursts"]
     lines = []
     for label, key, digits, span in (
-        ("Time to sync, s", "sync_seconds", 2, "objects"),
-        ("Until all adds are handled, s", "added_seconds", 2, "objects"),
+        ("Time to sync and handle all adds, s", "added_seconds", 2, "objects"),
         (f"Median latency at {rate}/s, ms", "median_ms", 1, f"{rate}"),
     ):
         lines += [
             line(label, idle_rows, key, digits, span),
             line("… with a busy main thread", busy_rows, key, digits, span),
+            line("… and a switch interval of 1 ms", switching_rows, key, digits, span),
         ]
     lines += [
         line(f"Memory with {part['objects']:,} pods, MB", idle_rows, "process_megabytes", 0),
@@ -149,7 +158,9 @@ def _blocking(part: Results) -> str:
         line("CPU time with one pod, s", alone_rows, "process_cpu_seconds", 2),
     ]
     heads = ["", *(row.name for row in IN_THREAD)]
-    return table(heads, lines, _method(part, f" with kubernetes {part['kubernetes']}"))
+    machine = "{processor}, load average {load_before} at the start".format(**part["machine"])
+    conditions = f", and medians of {ONE_POD_RUNS} with one pod; {machine}; kubernetes {part['kubernetes']}"
+    return table(heads, lines, _method(part, conditions))
 
 
 _PAGE_TABLES: dict[str, tuple[str, Callable[[Results], str]]] = {

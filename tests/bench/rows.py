@@ -113,17 +113,25 @@ MANY_OBJECTS = (
 )
 
 IN_THREAD = (
-    Row("`informer.blocking`", {"row": "in a thread", "way": "blocking"}),
-    Row("With `model=V1Pod`", {"row": "in a thread", "way": "blocking with a model"}),
+    Row("`blocking.connect()`", {"row": "in a thread", "way": "blocking alone"}),
+    Row("With the official client", {"row": "in a thread", "way": "blocking"}),
+    Row("… and `model=V1Pod`", {"row": "in a thread", "way": "blocking with a model"}),
     Row("Official `Watch`", {"row": "in a thread", "way": "watch"}),
     Row("Official informer", {"row": "in a thread", "way": "official informer"}),
 )
 """Programs without an event loop, whose main thread is idle."""
+ONE_POD_RUNS = 3
+"""How often each of them is started with a single pod, whatever `--runs` says. Such a run is short, and varies more."""
 
 
 def busy(row: Row) -> Row:
     """Return a row of `IN_THREAD` with a main thread that runs Python code throughout."""
     return Row(f"{row.name}, busy", {**row.spec, "busy": True})
+
+
+def switching(row: Row) -> Row:
+    """Return `busy(row)` in a process that has called `sys.setswitchinterval(0.001)`."""
+    return Row(f"{row.name}, busy, switching", {**busy(row).spec, "switch_seconds": 0.001})
 
 
 COUNTED = (BARE_READER, PODS, PLAIN, CHECKED)

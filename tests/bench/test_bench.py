@@ -25,7 +25,7 @@ from informer import KubeObject
 from tests.bench import bare_reader, chart, models, page, peers, process, reads, report, runs, worker
 from tests.bench.objects import FIRST_VERSION, PODS, PODS_METADATA, PODS_PROTOBUF, WORKLOADS, name, namespace, uid
 from tests.bench.operators import startup
-from tests.bench.rows import CLUSTER, IN_THREAD, MANY_OBJECTS, OTHERS, PAIRS, TABLE, Row, busy
+from tests.bench.rows import CLUSTER, IN_THREAD, MANY_OBJECTS, OTHERS, PAIRS, TABLE, Row, switching
 
 IN_PYTHON = {
     row.name: row
@@ -78,7 +78,7 @@ def test_benchmark_subprocess_returns_its_figures(server: runs.Server):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("row", [busy(IN_THREAD[0]), *IN_THREAD[1:]], ids=lambda row: row.spec["way"])
+@pytest.mark.parametrize("row", [switching(IN_THREAD[0]), *IN_THREAD[1:]], ids=lambda row: row.spec["way"])
 def test_threaded_caches_report_sync_memory_and_latency(row: Row, server: runs.Server):
     """When an informer that runs in a background thread is benchmarked, the result should include the time to sync, the
     time to deliver all add events, the process's memory and the event latency.
