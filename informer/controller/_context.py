@@ -901,8 +901,7 @@ async def _write(verb: Verb) -> KubeObject:
     """Execute a verb whose resulting object is returned to the reconcile function."""
     result = await execute(verb)
     assert result is not None
-    is_live = not verb.reconcile.observed.may_be_decoded(verb.resource, result)
-    verb.reconcile.reads.add(verb.resource, verb.key, result, is_live=is_live, is_result=True)
+    verb.reconcile.reads.add(verb.resource, verb.key, result, is_result=True)
     return verb.reconcile.writer.kind_of.with_type_meta(verb.resource, result)
 
 

@@ -40,7 +40,7 @@ async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespa
     if not reconcile.is_reconciled(resource, key):
         reconcile.observed.on_read(resource, key, obj)
     if obj is not None:
-        reconcile.reads.add(resource, key, obj, is_live=True)
+        reconcile.reads.add(resource, key, obj)
     if obj is None or reader is None:
         return obj
     instance = _read_model(reader, obj)

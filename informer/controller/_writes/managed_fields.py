@@ -139,28 +139,6 @@ def outlives_apply(obj: KubeObject, path: Path, manager: str) -> bool:
     return any(_covers(entry.get("fieldsV1") or {}, tree, path, lookup) for entry in others)
 
 
-def steps_into(entry: Entry, value: Any, path: Path) -> set[str] | None:
-    """Return the steps to the parts of a field that an entry owns, given the object's content.
-
-    The set is empty if the entry owns the field as a whole. The result is None if it owns nothing of the field.
-    """
-    fields = entry.get("fieldsV1") or {}
-    lookup = StepLookup()
-    for name in path:
-        if isinstance(value, list):  # the path of a JSON Patch may lead through a list
-            item = value[int(name)]
-            step = next((step for step in fields if lookup.child(value, step) is item), "")
-        else:
-            step = f"f:{name}"
-        if step not in fields:
-            return None
-        fields = fields[step]
-        value = lookup.child(value, step)
-        if not fields:
-            return set()
-    return set(fields) - {"."} or None
-
-
 def _covers(fields: Mapping[str, Any], value: Any, path: Path, lookup: StepLookup) -> bool:
     """Return whether a `fieldsV1` subtree owns the field at a path below `value`, a part of it, or an atomic parent."""
     if not path or not fields:

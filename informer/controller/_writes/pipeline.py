@@ -13,7 +13,6 @@ from informer.controller._writes.ownership.deferred_owners import defer_owner
 from informer.controller._writes.ownership.owner_references import references_of
 from informer.controller._writes.reconcile_writer import may_have_been_stored
 from informer.controller._writes.states.baseline import Baseline
-from informer.controller._writes.states.own_changes import OwnChange
 from informer.controller._writes.verb import Attempt, Base, Verb
 
 
@@ -55,7 +54,7 @@ async def _run_stages(verb: Verb) -> KubeObject | None:
             await verb.check_owner_references(attempt)
 
             # Stage 4: send.
-            response = await _send_as_own_change(verb, attempt)
+            response = await _send(verb, attempt)
         except (ApiError, asyncio.CancelledError) as error:
             if attempt.reached_send and may_have_been_stored(error):
                 _update_baselines(verb, attempt, None)
@@ -81,30 +80,6 @@ def _plan(verb: Verb, base: Base | None, *, retries: int) -> Attempt:
     attempt = Attempt(intended=intended, body=intended, base=base, comparable_base=comparable_base, retries=retries)
     verb.plan(attempt)
     return attempt
-
-
-async def _send_as_own_change(verb: Verb, attempt: Attempt) -> KubeObject | None:
-    """Send an attempt, and remember it unless the server rejects it. After any other failure, it may have been stored."""
-    reconcile = verb.reconcile
-    key = verb.key
-    base = attempt.comparable_base
-    may_be_decoded = base is not None and reconcile.observed.may_be_decoded(verb.resource, base)
-    change = OwnChange(
-        attempt.body, base, may_be_decoded, attempt.has_precondition, verb.apply_manager, verb.operations
-    )
-    seen = reconcile.observed.last_seen(verb.resource, key) if verb.operations else None
-    if isinstance(seen, KubeObject) and reconcile.observed.is_whole(verb.resource, seen):
-        change.seen = seen
-    reconcile.own_changes.add(verb.resource, key, change)
-    last_written = reconcile.written_version(verb.resource, key)
-    try:
-        change.after = await _send(verb, attempt)
-    except ApiError as error:
-        # An apply can succeed, and then fail in a further request.
-        if not may_have_been_stored(error) and reconcile.written_version(verb.resource, key) == last_written:
-            reconcile.own_changes.remove(verb.resource, key, change)
-        raise
-    return change.after
 
 
 async def _send(verb: Verb, attempt: Attempt) -> KubeObject | None:
@@ -148,6 +123,8 @@ def _update_baselines(verb: Verb, attempt: Attempt, result: KubeObject | None) -
         return
     base_version = attempt.base.resource_version if attempt.reached_send and attempt.base else None
     is_whole_object = result is not None and verb.subresource != "scale" and not is_partial(result)
+    if is_whole_object and not attempt.reached_send:
+        fields = baselines.without_values(fields)  # the result has them, and a reconcile may skip any number of writes
 
     def update(baseline: Baseline) -> None:
         if result is None:

@@ -22,7 +22,7 @@ from informer.controller._writes.send.results import LastWrite, Write
 from informer.controller._writes.send.writer import Writer, decode_response
 from informer.controller._writes.states.baseline import Baselines
 from informer.controller._writes.states.observed_state import ObservedState
-from informer.controller._writes.states.own_changes import OwnChanges
+from informer.controller._writes.states.own_changes import OwnChange, OwnChanges
 from informer.controller._writes.states.reads import Reads
 
 # The finalizers through which `kubectl delete --cascade=orphan|foreground` instructs the garbage collector.
@@ -124,7 +124,7 @@ class ReconcileWriter:
         assert self.reconciled
         self._was_called = True
         resource = self.reconciled.resource
-        self.reads.add(resource, obj.key, obj, is_live=obj is not self.reconciled.object)
+        self.reads.add(resource, obj.key, obj)
         if isinstance(obj, QuarantinedObject):
             self.observed.use_kept_content(resource, obj)
             return
@@ -173,7 +173,9 @@ class ReconcileWriter:
     async def write(self, resource: Resource, key: str, request: Request) -> KubeObject:
         """Send a request whose response is an object, and remember that object."""
         before = self.observed.newest(resource, key) or self.writer.cached(resource, key)
+        is_before_whole = before is not None and self.observed.is_whole(resource, before)
         response = await self.send(resource, key, request, KubeObject.parse)
+        self.own_changes.add(resource, OwnChange(request, before, is_before_whole, response))
         is_noop = before is not None and _was_noop(request, before, response)
         self.add_write(resource, response, is_whole_object=request.subresource != "scale", is_noop=is_noop)
         return response

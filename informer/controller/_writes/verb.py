@@ -12,7 +12,6 @@ from typing import Any
 from attrs import Factory, define
 
 from informer._client.http.strict_errors import rejects_only_other_fields
-from informer._codec.json_patch import Operation
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.problems import Path
@@ -122,14 +121,10 @@ class Verb(ABC):
             them. Any other unknown field is only pruned, because a CRD may lag behind its operator.
         subresource: The subresource that is written, such as `status`. Empty for the object itself.
         turn_group: If set, the call takes turns with all reconciles' calls of that group to the same object.
-        apply_manager: The field manager of a server-side apply. Empty for any other write.
-        operations: The operations of a JSON Patch. Empty for any other write.
     """
 
     subresource = ""
     turn_group = ""
-    apply_manager = ""
-    operations: Sequence[Operation] = ()
 
     def __init__(
         self,

@@ -73,10 +73,10 @@ async def test_argument_and_get_are_recorded(server):
     """When a reconcile reads its object again with `Context.get`, the record should have both states."""
 
     async def act(_lister, reads, context):
-        await context.get(WEBSITES, "a")
-        return [read.is_live for read in reads.states(WEBSITES, "shop/a")]
+        live = await context.get(WEBSITES, "a")
+        return [(read.state is context.object, read.state is live) for read in reads.states(WEBSITES, "shop/a")]
 
-    assert await with_lister(server, act) == [False, True]
+    assert await with_lister(server, act) == [(True, False), (False, True)]
 
 
 async def test_record_ends_with_the_reconcile(server):

@@ -9,6 +9,7 @@ from informer import ApiError, KubeObject, Resource
 from informer.controller import Condition
 from informer.testing import faults, match
 from tests.controller.operating import WEBSITES, once, owning, website
+from tests.controller.writes.list_scenes import copied
 from tests.controller.writes.stepping import BROKEN, before_writes, stepping
 from tests.controller.writes.test_someone_elses_objects import for_sibling
 from tests.controller.writes.test_status import POOLS
@@ -174,13 +175,9 @@ def adding(obj):
     return obj
 
 
-@pytest.mark.parametrize("first", ["edit", "patch", "append", "apply", "lost response"])
+@pytest.mark.parametrize("first", ["edit", "patch", "append", "apply"])
 async def test_own_changes_can_be_undone(server, first):
     """When a reconcile changes a list and then patches a fixed list, its own change should cause no conflict."""
-
-    async def stored_but_failed(exchange, proceed):
-        set_items(server, ["temporary"])
-        await BROKEN(exchange, proceed)
 
     async def act(_, context):
         match first:
@@ -192,10 +189,6 @@ async def test_own_changes_can_be_undone(server, first):
                 await json_patch(context, ("add", "/spec/items/-", "temporary"))
             case "apply":
                 await context.apply(WEBSITES, website(items=["temporary"]), adopt=True)
-            case _:
-                server.faults.add(match("patch"), stored_but_failed)
-                with pytest.raises(ApiError, match="500"):
-                    await context.patch({"spec": {"items": ["temporary"]}})
         await context.patch({"spec": {"items": ["old"]}})
 
     await once(server, act)
@@ -240,20 +233,23 @@ async def test_requests_for_lists(server):
         assert await step.sends(merging) == "patch! 409, list, patch!"
 
 
-async def test_list_that_decode_has_dropped_is_no_conflict(server):
-    """When an informer's `decode` drops a list, a reconcile that writes twice should be able to replace that list."""
+async def test_list_that_decode_has_dropped_is_replaced_by_the_retry(server):
+    """When an informer's `decode` drops a list, and a reconcile always writes a label first, a patch of that list should
+    conflict once, and succeed in the retry.
+    """
 
     def without_spec(obj):
         return KubeObject.parse(json.dumps({"metadata": obj["metadata"]}).encode())
 
-    informers = []
-
-    async def act(_, context):
-        informers[0].lister.get("shop/a")
-        await context.patch_object(POOLS, "a", {"metadata": {"labels": {"a": "b"}}})
+    async def act(context):
+        step.manager.factory.informer(POOLS, decode=without_spec).lister.get("shop/a")
+        await context.patch_object(POOLS, "a", {"metadata": {"labels": {"a": server.resource_version}}})
         await context.patch_object(POOLS, "a", {"spec": {"items": ["new"]}})
 
-    await once(server, act, lambda manager, _: informers.append(manager.factory.informer(POOLS, decode=without_spec)))
+    async with stepping(server, owning(POOLS, decode=without_spec)) as step:
+        with pytest.raises(ApiError, match="409"):
+            await step(act)
+        await step(act)
     assert items_of(server, resource=POOLS) == ["new"]
 
 
@@ -551,16 +547,12 @@ async def test_apply_stays_an_own_change_if_only_its_second_request_is_rejected(
     assert items() == ["old"]
 
 
-@pytest.mark.parametrize("first", ["lost response", "own precondition", "JSON Patch"])
+@pytest.mark.parametrize("first", ["own precondition", "JSON Patch"])
 async def test_field_of_an_item_can_be_dropped_and_restored(server, first):
     """When a reconcile drops a field of a list item, a later patch should be able to restore that field."""
     short = {"key": "gpu"}
     long = short | {"effect": "NoExecute"}
     set_items(server, [long])
-
-    async def stored_but_failed(exchange, proceed):
-        set_items(server, [short])
-        await BROKEN(exchange, proceed)
 
     async def act(obj, context):
         match first:
@@ -568,10 +560,6 @@ async def test_field_of_an_item_can_be_dropped_and_restored(server, first):
                 await context.patch({"metadata": {"resourceVersion": obj.resource_version}, "spec": {"items": [short]}})
             case "JSON Patch":
                 await json_patch(context, ("remove", "/spec/items/0/effect"))
-            case _:
-                server.faults.add(match("patch"), stored_but_failed)
-                with pytest.raises(ApiError, match="500"):
-                    await context.patch({"spec": {"items": [short]}})
         await context.patch({"spec": {"items": [long]}})
 
     await once(server, act)
@@ -657,3 +645,34 @@ async def test_json_patch_that_tests_an_earlier_write_can_be_undone(server):
 
     await once(server, act)
     assert items_of(server, resource=POOLS) == ["old"]
+
+
+async def test_status_list_is_written_three_times_with_decode(server):
+    """When an informer has `decode`, a reconcile should be able to replace a status list three times."""
+
+    def without_spec(obj):
+        return KubeObject.parse(json.dumps({"metadata": obj["metadata"], "status": obj["status"]}).encode())
+
+    async def act(context):
+        step.manager.factory.informer(POOLS, decode=without_spec).lister.get("shop/a")
+        for phase in ("first", "second", "third"):
+            await context.patch_object(POOLS, "a", {"status": {"items": [phase]}}, subresource="status")
+
+    async with stepping(server, owning(POOLS, decode=without_spec)) as step:
+        await step(act)
+    assert items_of(server, "status", POOLS) == ["third"]
+
+
+async def test_label_patch_with_decode_hides_no_new_item(server):
+    """When an informer has `decode`, and a patch of a label precedes that of a list, an unseen item should stay."""
+
+    async def act(context):
+        step.manager.factory.informer(POOLS, decode=copied).lister.get("shop/a")
+        set_items(server, ["old", "theirs"], resource=POOLS)
+        await context.patch_object(POOLS, "a", {"metadata": {"labels": {"a": "b"}}})
+        await context.patch_object(POOLS, "a", {"spec": {"items": ["old", "mine"]}})
+
+    async with stepping(server, owning(POOLS, decode=copied)) as step:
+        with pytest.raises(ApiError, match="409"):
+            await step(act)
+    assert items_of(server, resource=POOLS) == ["old", "theirs"]

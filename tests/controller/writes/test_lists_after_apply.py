@@ -1,4 +1,4 @@
-"""A patch that restores list items which have vanished during a server-side apply without a precondition."""
+"""A patch that restores list items which have vanished during a server-side apply."""
 
 import pytest
 
@@ -96,8 +96,8 @@ async def test_keyed_list_is_rolled_back_after_an_apply(server, change, managed_
     assert server.get(DEPLOYMENTS, "web", namespace="shop")["spec"]["template"]["spec"]["containers"] == [WEB, SIDECAR]
 
 
-async def test_retry_succeeds_if_no_state_shows_who_owned_an_item(server):
-    """When an informer strips managedFields, and a patch restores what an apply has removed, the retry should succeed."""
+async def test_rollback_needs_no_managed_fields(server):
+    """When an informer strips managedFields, a patch should still restore what an apply has removed."""
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())
     informers = []
@@ -112,8 +112,6 @@ async def test_retry_succeeds_if_no_state_shows_who_owned_an_item(server):
 
     async with stepping(server, setup) as step:
         await step(lambda context: context.apply(DEPLOYMENTS, deployment(WEB, SIDECAR), owned=False))
-        with pytest.raises(ApiError, match="409"):
-            await step(act)
         await step(act)
     assert server.get(DEPLOYMENTS, "web", namespace="shop")["spec"]["template"]["spec"]["containers"] == [WEB, SIDECAR]
 

@@ -174,7 +174,7 @@ def _stored_status(reconcile: ReconcileWriter, resource: Resource, key: str) -> 
     latest = stored.object
     if latest is None or reconcile.is_reconciled(resource, key):
         return stored
-    explained = {change.after.resource_version for change in reconcile.own_changes.of(resource, key) if change.after}
+    explained = {change.after.resource_version for change in reconcile.own_changes.of(resource, key)}
     if reconcile.written_version(resource, key) not in {"", *explained}:
         return stored  # the fields of that write are unknown
     states = [read.state for read in reconcile.reads.states(resource, key) if not read.is_result]

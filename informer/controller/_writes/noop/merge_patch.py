@@ -86,11 +86,16 @@ def with_removals(
 
 def leaves(patch: Mapping[str, Any], path: Path = ()) -> Iterator[tuple[Path, Any]]:
     """Yield the path and value of each field that a patch sets or removes. A list is one field, as is an empty map."""
-    for name, value in patch.items():
-        if isinstance(value, dict) and value:
-            yield from leaves(value, (*path, name))
+    open_maps = [(path, iter(patch.items()))]  # nested generators would pass each field through every level
+    while open_maps:
+        parent, fields = open_maps[-1]
+        for name, value in fields:
+            if isinstance(value, dict) and value:
+                open_maps.append(((*parent, name), iter(value.items())))
+                break
+            yield (*parent, name), value
         else:
-            yield (*path, name), value
+            open_maps.pop()
 
 
 def value_at(value: Any, path: Path) -> Any:

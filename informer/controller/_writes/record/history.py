@@ -127,6 +127,8 @@ class History:
         fights: The writes that the running reconcile had to repeat because someone undid them.
         hot_loop: Counts consecutive reconciles that were each triggered by the writes of the one before.
         races: The number of consecutive reconciles that failed because another writer got there first.
+        list_conflicts: The objects for which this reconcile (True) or the last one (False) was refused a patch of a list.
+            The cause may be our own write, so writes to them get a precondition as proof. Otherwise every retry could fail.
         has_logged_traceback: Whether one of the current consecutive failures was logged with its traceback.
         deferred_owners: The objects that a finalizer created without their owner reference. See
             `ownership/deferred_owners.py`.
@@ -144,6 +146,7 @@ class History:
     fights: list[WriteFight] = Factory(list)
     hot_loop: HotLoopDetector = Factory(HotLoopDetector)
     races: int = 0
+    list_conflicts: dict[tuple[Resource, str], bool] = Factory(dict)
     has_logged_traceback: bool = False
     deferred_owners: dict[WriteId, DeferredOwner] = Factory(dict)
     saved_owners: str | None = None
@@ -172,8 +175,8 @@ class History:
         """Whether there is nothing to remember, so that the runner can discard this history."""
         if self._earlier or self._owners or self._unconfirmed_creates or self._retried_stage or self.left_uids:
             return False
-        if self.collection_deadlines or self.unseen_creates:
-            return False  # they must outlast a reconcile that catches the RetryError
+        if self.collection_deadlines or self.unseen_creates or self.list_conflicts:
+            return False  # they must outlast a reconcile that catches the error
         return not self.races and self._retry_after_until <= _now()
 
     # ------------------------------------------------------------------ writes
@@ -318,6 +321,7 @@ class History:
             self._earlier = self._unreached_contributions() | self._current
         self.parts = {write_id: part for write_id, part in self.parts.items() if write_id in self._earlier}
         self._current = {}
+        self.list_conflicts = {target: False for target, is_new in self.list_conflicts.items() if is_new}
         self._has_written = False
         self.hot_loop.evidence = []
 

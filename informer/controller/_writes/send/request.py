@@ -10,6 +10,7 @@ from informer._codec.json_equality import canonical_json
 # a pair of JSON escapes that the server's YAML parser rejects. The charset suffix makes them pass our bytes through.
 _APPLY = "application/apply-patch+yaml; charset=utf-8"
 _MERGE_PATCH = "application/merge-patch+json"
+_JSON_PATCH = "application/json-patch+json"
 # The server parses an apply as YAML. It takes U+0085, U+2028 and U+2029 for line breaks, even inside quotes, and rejects
 # the rest of these characters. JSON needs no escape for any of them.
 _NEEDS_YAML_ESCAPE = re.compile(r"[\x7f-\x9f\u2028\u2029\ufffe\uffff]")
@@ -26,6 +27,7 @@ class Request(NamedTuple):
         content_type: The content type of the body.
         subresource: The subresource, such as `status`. Empty for the object itself.
         query: Query parameters. `fieldManager` defaults to the name of the `Manager`.
+        fields: The fields that a patch or an apply writes, in the shape of the object.
     """
 
     verb: str
@@ -34,11 +36,25 @@ class Request(NamedTuple):
     content_type: str = "application/json"
     subresource: str = ""
     query: Mapping[str, str] = {}
+    fields: Mapping[str, Any] = {}
 
     @property
     def is_merge_patch(self) -> bool:
         """Whether the body is a JSON merge patch."""
         return self.content_type == _MERGE_PATCH
+
+    @property
+    def operations(self) -> Sequence[Mapping[str, Any]]:
+        """The operations of a JSON Patch. Empty for any other request."""
+        return self.body if isinstance(self.body, list) else ()
+
+    @property
+    def precondition(self) -> object:
+        """The resourceVersion that the stored object must have, or None."""
+        if self.content_type != _JSON_PATCH:
+            return (self.fields.get("metadata") or {}).get("resourceVersion")
+        versions = [one.get("value") for one in self.operations if one["path"] == "/metadata/resourceVersion"]
+        return versions[-1] if versions else None
 
     def strict(self) -> Request:
         """Return a request that the server rejects if it would otherwise prune a field."""
@@ -47,18 +63,18 @@ class Request(NamedTuple):
     @classmethod
     def merge_patch(cls, patch: Mapping[str, Any], subresource: str = "") -> Request:
         """Return the request for a JSON merge patch."""
-        return cls(patch_verb(subresource), "PATCH", patch, _MERGE_PATCH, subresource)
+        return cls(patch_verb(subresource), "PATCH", patch, _MERGE_PATCH, subresource, fields=patch)
 
     @classmethod
-    def json_patch(cls, operations: Sequence[Mapping[str, Any]], subresource: str = "") -> Request:
-        """Return the request for a JSON Patch."""
-        return cls(patch_verb(subresource), "PATCH", operations, "application/json-patch+json", subresource)
+    def json_patch(cls, operations: list[Mapping[str, Any]], fields: Mapping[str, Any], subresource: str) -> Request:
+        """Return the request for a JSON Patch that writes these fields."""
+        return cls(patch_verb(subresource), "PATCH", operations, _JSON_PATCH, subresource, fields=fields)
 
     @classmethod
     def apply(cls, body: Mapping[str, Any], field_manager: str, *, force: bool) -> Request:
         """Return the request for a server-side apply."""
         query = {"fieldManager": field_manager, "force": "true" if force else "false"}
-        return cls("apply", "PATCH", _yaml_safe_json(body), _APPLY, query=query)
+        return cls("apply", "PATCH", _yaml_safe_json(body), _APPLY, query=query, fields=body)
 
 
 def patch_verb(subresource: str) -> str:

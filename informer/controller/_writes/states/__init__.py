@@ -14,7 +14,7 @@ What is stored? This decides whether a request is needed, and its precondition.
 - `newest` is the newer of `last_seen` and the cached state, provided that it includes all writes of this process. It is
   *current* if a later change cannot go unnoticed, and only then may it be used to skip a write.
 - The *base* (`Attempt.base`) is the state that one attempt of a write is planned against, usually `newest`.
-  `own_changes.py` keeps each attempt that may have been stored, with its base and its response.
+  `own_changes.py` keeps each request that the server has accepted, with its response.
 
 A state is *whole* if it lacks no field. A metadata-only informer, or an informer's `decode`, may leave fields out.
 """

@@ -125,6 +125,7 @@ class Baselines:
         self._resources: set[Resource] = set()
         self._listed: dict[tuple[Resource, str], list[Baseline]] = {}
         self._status_updates: dict[tuple[Resource, str], list[tuple[Update, str]]] = {}
+        self._outlines: dict[str, Mapping[str, Any]] = {}
 
     def of(self, resource: Resource, key: str) -> Sequence[Baseline]:
         """Return the baselines of an object, oldest first."""
@@ -166,6 +167,11 @@ class Baselines:
             update(baseline)
         self._status_updates.setdefault((resource, key), []).append((update, version))
 
+    def without_values(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return only the names of written fields, for `Baseline.add_fields` with a result. Equal outlines are shared."""
+        outline = _outline(fields)
+        return self._outlines.setdefault(repr(outline), outline)
+
     def has_status_updates(self, resource: Resource, key: str) -> bool:
         """Return whether this reconcile has written the status of an object, or may have."""
         return (resource, key) in self._status_updates
@@ -193,6 +199,11 @@ def _status_of(instance: Any) -> Any:
     with suppress(Exception):  # a property of the caller's class may raise anything
         return instance["status"] if isinstance(instance, dict) else instance.status
     return instance
+
+
+def _outline(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Replace each value with `...`, which differs from every stored value."""
+    return {name: _outline(value) if isinstance(value, dict) else ... for name, value in fields.items()}
 
 
 def _with_write(content: dict[str, Any], fields: Mapping[str, Any], result: Mapping[str, Any]) -> dict[str, Any]:

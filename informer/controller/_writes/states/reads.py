@@ -19,7 +19,7 @@ from informer._listerwatcher.protocol import Item
 from informer.controller._writes.states.omissions import Omissions
 
 _MAX_STATES = 16
-"""Of an object that a reconcile polls, the first state and the most recent ones are kept."""
+"""Of an object that a reconcile polls, the first state, the latest read and the most recent states are kept."""
 _MAX_UNINDEXED = 1_000_000
 """Listings are also indexed once they hold this many references, so that a reconcile that polls uses bounded memory."""
 
@@ -29,12 +29,10 @@ class Read(NamedTuple):
 
     Attributes:
         state: The object.
-        is_live: The state is a response of the API server, so no informer has stripped any field from it.
         is_result: A write has returned the state, so the caller may never have looked at it.
     """
 
     state: KubeObject
-    is_live: bool
     is_result: bool
 
 
@@ -64,10 +62,10 @@ class Reads:
 
     # ------------------------------------------------------------------ recording
 
-    def add(self, resource: Resource, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
+    def add(self, resource: Resource, key: str, obj: object, *, is_result: bool = False) -> None:
         """Record an object that the caller has read by name, or has received as its argument or from a write."""
         if self._is_open:
-            self._of(resource).add(resource.version, key, obj, is_live=is_live, is_result=is_result)
+            self._of(resource).add(resource.version, key, obj, is_result=is_result)
 
     def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:
         """Record the objects of a listing. The collection is not copied, so it must not change afterwards."""
@@ -131,15 +129,16 @@ class _ResourceReads:
         self._unindexed: list[tuple[str, Collection[Item[Any]]]] = []
         self._unindexed_size = 0
 
-    def add(self, version: str, key: str, obj: object, *, is_live: bool = False, is_result: bool = False) -> None:
+    def add(self, version: str, key: str, obj: object, *, is_result: bool = False) -> None:
         if not isinstance(obj, KubeObject):
             return  # a quarantined object, or the result of an informer's `decode`
         reads = self.states(version, key)
         if reads and reads[-1].state is obj and (is_result or not reads[-1].is_result):
             return
-        reads.append(Read(obj, is_live, is_result))
+        reads.append(Read(obj, is_result))
         if len(reads) > _MAX_STATES:
-            del reads[1]
+            is_latest_read = not reads[1].is_result and all(read.is_result for read in reads[2:])
+            del reads[2 if is_latest_read else 1]
 
     def states(self, version: str, key: str) -> list[Read]:
         """Return the list that holds the states of an object, after adding its pending entry to it."""

@@ -25,7 +25,7 @@ from informer.controller._failures import DeletedError, replaced
 from informer.controller._writes import managed_fields
 from informer.controller._writes.migration.field_migration import FieldMigration
 from informer.controller._writes.migration.removed_versions import repair_removed_version
-from informer.controller._writes.noop import server_side_apply
+from informer.controller._writes.noop import merge_patch, server_side_apply
 from informer.controller._writes.ownership import adoption, parts, provenance, replicas, shared_fields
 from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
 from informer.controller._writes.ownership.deferred_owners import forget_owner
@@ -75,7 +75,6 @@ class Apply(Verb):
         super().__init__(reconcile, spec.resource, spec.key, spec.body, digest=spec.digest, owned=owned)
         # These applies wait for each other, so that none adopts a child while another has dropped its precondition.
         self.turn_group = "set owner" if spec.sets_owner else ""
-        self.apply_manager = spec.manager
         self._spec = spec
         self._omits_replicas = replicas.is_omitted(spec.resource, spec.body)
         self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
@@ -121,9 +120,16 @@ class Apply(Verb):
             is_only_contributor=self._is_only_contributor(attempt.comparable_base),
             is_remembered=last is not None and attempt.base is last.uncached,
             finalizing=self.reconcile.finalizing,
+            sets_read_list=self._sets_read_list(),
+            has_list_conflict=(self.resource, self.key) in self.reconcile.history.list_conflicts,
         )
         self._force = choose_force(self._spec, situation)
         attempt.has_precondition = needs_precondition(self._spec, situation, self._force)
+
+    def _sets_read_list(self) -> bool:
+        if not self.reconcile.reads.states(self.resource, self.key):
+            return False
+        return any(isinstance(value, list) for _, value in merge_patch.leaves(self.body))
 
     def _is_only_contributor(self, base: KubeObject | None) -> bool:
         if base is None or not self._spec.shared:

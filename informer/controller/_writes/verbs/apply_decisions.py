@@ -98,6 +98,8 @@ class Situation:
         is_only_contributor: The base has no contribution of another reconcile, so a precondition will rarely fail.
         is_remembered: The base comes from the record of our last apply, so no watch updates it.
         finalizing: The caller is a finalizer.
+        sets_read_list: The body has a list, and the caller has read the object, so a patch may set that list back.
+        has_list_conflict: A patch of a list in the object has just been refused (see `History.list_conflicts`).
     """
 
     standing: Standing
@@ -107,6 +109,8 @@ class Situation:
     is_only_contributor: bool = False
     is_remembered: bool = False
     finalizing: bool = False
+    sets_read_list: bool = False
+    has_list_conflict: bool = False
 
     @property
     def is_busy(self) -> bool:
@@ -159,6 +163,8 @@ def needs_precondition(spec: ApplySpec, situation: Situation, force: Force) -> b
     """Return whether an attempt must carry the resourceVersion of its base."""
     if force in {Force.IF_UNCHANGED, Force.AFTER_DRY_RUN}:
         return True
+    if _needs_proof(spec, situation):
+        return True
     if not spec.depends_on_base:
         return False
     if situation.standing is Standing.ABSENT:
@@ -167,6 +173,16 @@ def needs_precondition(spec: ApplySpec, situation: Situation, force: Force) -> b
         # Many parents apply at once, so a precondition would often fail, and `choose_force` protects their fields.
         return situation.is_remembered
     return not (situation.is_busy and _is_safe_without_precondition(spec, situation))
+
+
+def _needs_proof(spec: ApplySpec, situation: Situation) -> bool:
+    """Return whether a precondition should show a later patch that the apply's changes to a list are our own."""
+    if situation.standing is Standing.ABSENT or situation.is_busy:
+        return False
+    if situation.has_list_conflict:
+        return True
+    # Many parents apply a shared object at once, so there a precondition would often fail.
+    return situation.sets_read_list and (situation.is_only_contributor or not spec.shared)
 
 
 def _is_safe_without_precondition(spec: ApplySpec, situation: Situation) -> bool:

@@ -23,7 +23,7 @@ from informer._core.resource import Resource
 from informer.controller._writes.encode.operations import Operations
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop import merge_patch
-from informer.controller._writes.ownership.replaced_lists import Replaced
+from informer.controller._writes.ownership.replaced_fields import Replaced
 from informer.controller._writes.reconcile_writer import ReconcileWriter, may_have_been_stored
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.verb import Attempt, Base
@@ -47,7 +47,6 @@ class _JsonPatch(MergePatch):
         super().__init__(reconcile, resource, key, {})
         self.digest = hash((self.subresource, canonical_json(operations.items)))
         self.guessed_keys = operations.guessed_keys
-        self.operations = operations.items
 
     # ------------------------------------------------------------------ predicting the result
 
@@ -139,41 +138,25 @@ class _JsonPatch(MergePatch):
 
     # ------------------------------------------------------------------ stage 3: check ownership
 
-    def _replaced_fields(self, attempt: Attempt) -> Replaced:  # noqa: ARG002 - of the interface
+    def _replaced(self, attempt: Attempt) -> Replaced | None:  # noqa: ARG002 - of the interface
         """Return what the operations set or remove, unless a `test` or a resourceVersion of the caller protects it."""
-        operations = self._operations
-        if _RESOURCE_VERSION in operations.mentioned:
-            return {}
-        replaced: dict[Path, Any] = {}
-        tested: set[Steps] = set()
-        for operation in operations.items:
-            path = steps_of(operation["path"])
-            if operation["op"] == "test":
-                tested.add(path)
-            elif _overwrites(operation["op"], path) and tested.isdisjoint(_prefixes(path)):
-                replaced[path] = operation.get("value")
-        return replaced
-
-    def _indexed_items(self) -> list[Steps]:
-        """Return the list items that the operations remove or replace by index, without a `test` of that item."""
         if _RESOURCE_VERSION in self._operations.mentioned:
-            return []
-        spans: list[tuple[Steps, int, int]] = []
+            return None
+        values: dict[Path, Any] = {}
+        indexes: dict[Path, int | None] = {}
+        writes_in = Counter(path[:-1] for path in self._operations.written)
         tested: set[Steps] = set()
         around_tested: set[Steps] = set()
-        removals: Counter[Steps] = Counter()
         for operation in self._operations.items:
             path = steps_of(operation["path"])
             if operation["op"] == "test":
                 tested.add(path)
                 around_tested.update(_prefixes(path))
-            elif operation["op"] in {"remove", "replace"} and path and path[-1].isdecimal():
-                parent = path[:-1]
-                if path not in around_tested and tested.isdisjoint(_prefixes(path)):
-                    # Each earlier removal may have moved the next item to this index.
-                    spans.append((parent, int(path[-1]), int(path[-1]) + removals[parent] + 1))
-                removals[parent] += operation["op"] == "remove"
-        return _items_in(spans)
+            elif _overwrites(operation["op"], path) and tested.isdisjoint(_prefixes(path)):
+                values[path] = operation.get("value")
+                if path and path[-1].isdecimal() and path not in around_tested:
+                    indexes[path[:-1]] = int(path[-1]) if writes_in[path[:-1]] == 1 else None
+        return Replaced(values, indexes=indexes)
 
     # ------------------------------------------------------------------ stage 4: send
 
@@ -192,7 +175,7 @@ class _JsonPatch(MergePatch):
         added: list[Operation] = [
             {"op": "add", "path": f"/metadata/{name}", "value": metadata[name]} for name in metadata
         ]
-        return Request.json_patch([*own, *added], self.subresource)
+        return Request.json_patch([*own, *added], attempt.body, self.subresource)
 
     async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:
         """After the server has failed to apply the operations, name the one that fails, or retry if none does.
@@ -302,16 +285,6 @@ def _content(state: Base) -> dict[str, Any]:
 def _prefixes(path: Steps) -> list[Steps]:
     """Return a path and the paths of all that contains it."""
     return [path[:length] for length in range(len(path) + 1)]
-
-
-def _items_in(spans: Sequence[tuple[Steps, int, int]]) -> list[Steps]:
-    """Return the path of each item once, given the path of a list with a start and a stop index for each span."""
-    items: list[Steps] = []
-    listed_up_to: Counter[Steps] = Counter()
-    for parent, start, stop in sorted(spans):
-        items += [(*parent, str(index)) for index in range(max(start, listed_up_to[parent]), stop)]
-        listed_up_to[parent] = max(stop, listed_up_to[parent])
-    return items
 
 
 def _overwrites(op: str, path: Steps) -> bool:

@@ -28,6 +28,7 @@ from informer.controller._writes.encode.instance_patch import InstancePatch
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop import merge_patch
 from informer.controller._writes.ownership import replaced_lists
+from informer.controller._writes.ownership.replaced_fields import Replaced
 from informer.controller._writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 from informer.controller._writes.record.history import WriteRecord
 from informer.controller._writes.send.request import Request, patch_verb
@@ -207,29 +208,26 @@ class MergePatch(Verb):
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Raise 409 if a list in the patch would undo what another client has changed since the reconcile read it."""
-        at_risk = replaced_lists.at_risk(self.reconcile, self.resource, self.key, self._replaced_fields(attempt))
-        items = replaced_lists.items_read(self.reconcile, self.resource, self.key, self._indexed_items())
-        if not at_risk and not items:
+        discarded = self._replaced(attempt)
+        if discarded is None:
+            return
+        needs_proof = not self.retries_conflicts and (self.resource, self.key) in self.reconcile.history.list_conflicts
+        if not (needs_proof or replaced_lists.is_at_risk(self.reconcile, self.resource, self.key, discarded)):
             return
         stored = attempt.comparable_base or self.reconcile.observed.newest(self.resource, self.key)
         if stored is None or not self._is_whole(stored) or is_another_object(self._uid, stored.uid):
             stored = await self._read_after_conflict()
-        replaced_lists.require_nothing_undone(self.reconcile, self.resource, stored, at_risk)
-        replaced_lists.require_same_items(self.reconcile, self.resource, stored, items)
+        replaced_lists.require_nothing_undone(self.reconcile, self.resource, stored, discarded)
         self._uid = stored.uid
         self.retries_conflicts = True
         attempt.depend_on(stored)
 
-    def _replaced_fields(self, attempt: Attempt) -> replaced_lists.Replaced:
-        """Return the fields that the patch replaces as a whole, unless the caller's own precondition protects them."""
+    def _replaced(self, attempt: Attempt) -> Replaced | None:
+        """Return what the patch discards, or None if the caller's own precondition protects it."""
         version = self._callers_metadata.get("resourceVersion")
         if version and self._preconditions(attempt).get("resourceVersion", version) == version:
-            return {}
-        return {path: value for path, value in merge_patch.leaves(attempt.body) if value != {}}
-
-    def _indexed_items(self) -> list[Steps]:
-        """Return the list items that the patch discards by their index. A merge patch cannot do that."""
-        return []
+            return None
+        return Replaced({(name,): value for name, value in attempt.body.items()}, is_merged=True)
 
     # ------------------------------------------------------------------ stage 4: send
 
@@ -359,8 +357,8 @@ class ObjectPatch(MergePatch):
             if cascade_finalizers:
                 attempt.set_metadata("finalizers", [*given, *cascade_finalizers])
 
-    def _replaced_fields(self, attempt: Attempt) -> replaced_lists.Replaced:
-        return {} if self._exact else super()._replaced_fields(attempt)
+    def _replaced(self, attempt: Attempt) -> Replaced | None:
+        return None if self._exact else super()._replaced(attempt)
 
     async def _read_after_conflict(self) -> KubeObject:
         """Read another object by a dry-run patch, because the operator may have no RBAC verb for it but `patch`."""

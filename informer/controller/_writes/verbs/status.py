@@ -16,7 +16,7 @@ from informer.controller._writes.conditions import CONDITIONS, Condition, merge_
 from informer.controller._writes.encode.instance_patch import InstancePatch
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop import merge_patch
-from informer.controller._writes.ownership.replaced_lists import Replaced
+from informer.controller._writes.ownership.replaced_fields import Replaced
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.verb import Attempt, Base
 from informer.controller._writes.verbs.patch import MergePatch
@@ -135,10 +135,13 @@ class StatusPatch(ReadingStatusPatch):
             )
         return conditions
 
-    def _replaced_fields(self, attempt: Attempt) -> Replaced:
+    def _replaced(self, attempt: Attempt) -> Replaced | None:
         """Leave out conditions that are merged into the stored ones."""
-        merged = ("status", "conditions") if self._conditions else None
-        return {path: value for path, value in super()._replaced_fields(attempt).items() if path != merged}
+        replaced = super()._replaced(attempt)
+        if replaced is None or not self._conditions:
+            return replaced
+        status = {name: value for name, value in attempt.body["status"].items() if name != "conditions"}
+        return Replaced({**replaced.values, ("status",): status}, is_merged=True)
 
     def written_fields(self, attempt: Attempt, result: KubeObject | None) -> Mapping[str, Any]:  # noqa: ARG002
         """Leave out merged conditions, so that an instance which still has the old list does not set them back."""

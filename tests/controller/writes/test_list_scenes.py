@@ -1,0 +1,47 @@
+"""A patch undoes no change to a list, and a correct program is not refused."""
+
+import pytest
+
+from informer import ApiError
+from informer.resources import DEPLOYMENTS
+from informer.testing import match
+from tests.controller.operating import WEBSITES, once, website
+from tests.controller.writes.list_scenes import CORRECT_PROGRAMS, LOSSES, Scene
+from tests.controller.writes.stepping import BROKEN
+
+
+async def play(server, act):
+    server.add_resource(DEPLOYMENTS)
+    async with server.api_client() as api:
+        await Scene(api, "shop").play(act)
+
+
+@pytest.mark.parametrize("act", LOSSES)
+async def test_lost_update_is_refused(server, act):
+    """When a patch would undo another client's change to a list, it should fail with 409 and store nothing."""
+    await play(server, act)
+
+
+@pytest.mark.parametrize("act", CORRECT_PROGRAMS)
+async def test_correct_program_is_not_refused(server, act):
+    """When a patch undoes nothing but the reconcile's own changes, it should be stored in the first reconcile."""
+    await play(server, act)
+
+
+async def test_lost_response_counts_as_another_clients_write(server):
+    """When a write is stored but its response is lost, a patch should not roll it back, but an edit should."""
+    server.create(WEBSITES, website(items=["old"]))
+
+    async def stored_but_failed(exchange, proceed):
+        server.patch(WEBSITES, "a", {"spec": {"items": ["bad"]}}, namespace="shop")
+        await BROKEN(exchange, proceed)
+
+    async def act(_, context):
+        server.faults.add(match("patch"), stored_but_failed)
+        with pytest.raises(ApiError, match="500"):
+            await context.patch({"spec": {"items": ["bad"]}})
+        with pytest.raises(ApiError, match="409"):
+            await context.patch({"spec": {"items": ["old"]}})
+        return await context.edit(WEBSITES, "a", lambda site: site | {"spec": {"items": ["old"]}})
+
+    assert (await once(server, act))["spec"]["items"] == ["old"]
