@@ -47,9 +47,8 @@ class Context:
       the same object take effect in the order in which they were made.
     - The next reconcile of this key waits up to 10 seconds for the caches to see the writes, so it can rely on its
       listers.
-    - A patch that replaces or removes a list fails with 409 Conflict if it would undo what another client has added to
-      that list, or removed from it, since this reconcile read the object. `edit` changes a list without such conflicts.
-      If the reconcile has not read the object, the list is simply replaced.
+    - A patch that replaces or removes a list fails with 409 Conflict if it may undo another client's change to that
+      list. docs/writes.md#lists-in-patches has the rule. `edit` changes a list without such conflicts.
     - A body may be a dict, an object of the Kubernetes client, or an instance of an attrs, dataclass, msgspec or
       pydantic class. Besides JSON values it may contain datetimes with a time zone, `Duration` and `Quantity`. Any other
       value without a JSON form raises a TypeError that names the field. So do a plain `timedelta`, NaN and a
@@ -506,8 +505,10 @@ class Context:
         first whether it is needed. The call needs the RBAC verb `patch`.
 
         Removing or replacing a list item by its index fails with 409 Conflict if another client has changed or moved
-        that item since this reconcile read it. A `test` of the item or a `resourceVersion` takes the place of that
-        check. A patch that is not idempotent is never resent after a 5xx response, so the call raises instead.
+        that item since this reconcile read it. If this patch or this reconcile writes other items of the list too, any
+        change to the list by another client counts. A `test` of the item or a `resourceVersion` takes the place of that
+        check. For a whole list, see docs/writes.md#lists-in-patches. A patch that is not idempotent is never resent
+        after a 5xx response, so the call raises instead.
 
         `add` needs the parent to exist. If the object may have no labels yet, a merge patch is the easier way to set
         one. The API server departs from the RFC in two ways: `replace` adds a missing key, and a `test` for None passes

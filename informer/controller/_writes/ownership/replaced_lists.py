@@ -1,6 +1,6 @@
 """Keep a patch that replaces a list from undoing what another client has changed in that list.
 
-`docs/writes.md` states the rule, under "Lists in patches".
+docs/writes.md#lists-in-patches states the rule.
 
 1. `is_at_risk` tells whether the patch may discard a list or an item that the caller has read. Only such a patch needs a
    resourceVersion precondition, and the remaining steps.

@@ -5,7 +5,8 @@
 - `detect_noop` skips the request if the patch would change neither the base nor the newest known state.
 - `reject_ignored_fields` raises if the server would silently ignore a change to the status or the metadata.
 - `check_lists` raises if a list in the patch would undo another client's change. A patch with a list that the
-  reconcile has read always has a resourceVersion precondition, and is checked again after a conflict.
+  reconcile has read always has a resourceVersion precondition, and is checked again after a conflict. So does any
+  patch of an object in `History.list_conflicts`.
 - `request` sends the pinned uid as a precondition. A patch with `retries_conflicts` also sends the base's
   resourceVersion, in up to `_ATTEMPTS_WITH_PRECONDITION` attempts. A subclass may require it in every attempt.
 - After 409 Conflict, `recover` fetches the object for another attempt, but only for a patch with `retries_conflicts`.
