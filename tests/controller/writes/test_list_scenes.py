@@ -1,5 +1,7 @@
 """A patch undoes no change to a list, and a correct program is not refused."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from informer import ApiError
@@ -26,6 +28,34 @@ async def test_lost_update_is_refused(server, act):
 async def test_correct_program_is_not_refused(server, act):
     """When a patch undoes nothing but the reconcile's own changes, it should be stored in the first reconcile."""
     await play(server, act)
+
+
+@pytest.mark.parametrize(
+    ("theirs", "reads_again", "sent", "is_stored"),
+    [
+        ("a", False, "AB", False),
+        ("abc", True, "abcd", True),
+        ("abc", True, "ABC", False),
+        ("ba", False, "abd", False),
+        ("a", False, "", True),
+        ("a", False, "ad", False),
+        ("a", True, "Ad", True),
+        ("a", True, "abd", False),
+    ],
+)
+async def test_rule_of_the_manual(server, theirs, reads_again, sent, is_stored):
+    """When another client has changed the list `a, b`, a patch should be stored only in the cases that writes.md permits."""
+    server.create(WEBSITES, website(items=[*"ab"]))
+
+    async def act(_, context):
+        server.patch(WEBSITES, "a", {"spec": {"items": [*theirs]}}, namespace="shop")
+        if reads_again:
+            await context.get(WEBSITES, "a")
+        with nullcontext() if is_stored else pytest.raises(ApiError, match="409"):
+            await context.patch({"spec": {"items": [*sent]}})
+
+    await once(server, act)
+    assert server.get(WEBSITES, "a", namespace="shop")["spec"]["items"] == [*(sent if is_stored else theirs)]
 
 
 async def test_lost_response_counts_as_another_clients_write(server):

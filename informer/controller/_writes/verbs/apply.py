@@ -120,16 +120,17 @@ class Apply(Verb):
             is_only_contributor=self._is_only_contributor(attempt.comparable_base),
             is_remembered=last is not None and attempt.base is last.uncached,
             finalizing=self.reconcile.finalizing,
-            sets_read_list=self._sets_read_list(),
+            may_be_rolled_back=self._may_be_rolled_back(),
             has_list_conflict=(self.resource, self.key) in self.reconcile.history.list_conflicts,
         )
         self._force = choose_force(self._spec, situation)
         attempt.has_precondition = needs_precondition(self._spec, situation, self._force)
 
-    def _sets_read_list(self) -> bool:
-        if not self.reconcile.reads.states(self.resource, self.key):
-            return False
-        return any(isinstance(value, list) for _, value in merge_patch.leaves(self.body))
+    def _may_be_rolled_back(self) -> bool:
+        if self._spec.depends_on_base and not self._spec.shared:
+            return False  # it has a precondition in any case, and looking for a read would index every listing
+        has_list = any(isinstance(value, list) for _, value in merge_patch.leaves(self.body))
+        return has_list and bool(self.reconcile.reads.states(self.resource, self.key))
 
     def _is_only_contributor(self, base: KubeObject | None) -> bool:
         if base is None or not self._spec.shared:

@@ -98,7 +98,7 @@ class Situation:
         is_only_contributor: The base has no contribution of another reconcile, so a precondition will rarely fail.
         is_remembered: The base comes from the record of our last apply, so no watch updates it.
         finalizing: The caller is a finalizer.
-        sets_read_list: The body has a list, and the caller has read the object, so a patch may set that list back.
+        may_be_rolled_back: The apply may lack a precondition, and sets a list in an object that the caller has read.
         has_list_conflict: A patch of a list in the object has just been refused (see `History.list_conflicts`).
     """
 
@@ -109,7 +109,7 @@ class Situation:
     is_only_contributor: bool = False
     is_remembered: bool = False
     finalizing: bool = False
-    sets_read_list: bool = False
+    may_be_rolled_back: bool = False
     has_list_conflict: bool = False
 
     @property
@@ -182,7 +182,7 @@ def _needs_proof(spec: ApplySpec, situation: Situation) -> bool:
     if situation.has_list_conflict:
         return True
     # Many parents apply a shared object at once, so there a precondition would often fail.
-    return situation.sets_read_list and (situation.is_only_contributor or not spec.shared)
+    return situation.may_be_rolled_back and (situation.is_only_contributor or not spec.shared)
 
 
 def _is_safe_without_precondition(spec: ApplySpec, situation: Situation) -> bool:
