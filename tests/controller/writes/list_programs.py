@@ -234,7 +234,7 @@ class History:
             status = error.status if isinstance(error, ApiError) else None
             self.log.append(str(error))
             self.outcomes[status] += 1
-            if status in {409, 500}:
+            if status in {409, 422, 500}:  # the server reports a missing index before a failed precondition
                 done.set_result(False)
             else:
                 done.set_exception(error)
