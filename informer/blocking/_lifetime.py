@@ -23,6 +23,7 @@ from weakref import WeakSet
 from informer._cache.handlers import Handler
 from informer._client.connection.borrowed import Borrowed
 from informer._client.http.transport import Transport
+from informer._core._aio import type_and_place
 from informer._core.errors import InformerError, SyncError
 from informer._core.loop_thread import CLEANUP_SECONDS, CallBack, LoopThread, wait_for_thread
 from informer._informers.factory import InformerFactory
@@ -172,7 +173,7 @@ class Lifetime:
     def _failed(self, error: BaseException) -> None:
         self.failure = error
         # Nothing can be raised in the user's threads at this moment, and a program with only handlers would never know.
-        _log.error("an unexpected exception has stopped the informers of a blocking factory", exc_info=error)
+        _log.error("an unexpected %s has stopped the informers of a blocking factory", type_and_place(error))
 
     # ------------------------------------------------------------------ stop
 

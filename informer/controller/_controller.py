@@ -536,7 +536,8 @@ class Controller[M = KubeObject](Runner):
             assert self._on_deleted is not None
             try:
                 result = self._on_deleted(instance_of(objects.pop(0)))
-            except Exception as error:  # noqa: BLE001 - the caller's function
+            # Nothing is awaited here, so a CancelledError is the function's own, as from a cancelled task's `result()`.
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - the caller's function
                 self._log_deletion_failure(key, error)
                 continue
             # Do not await a task or a future, which a function such as `lambda obj: tasks.pop(obj.key)` only discards.
@@ -546,7 +547,7 @@ class Controller[M = KubeObject](Runner):
                 return result
         return None
 
-    def _log_deletion_failure(self, key: str, error: Exception) -> None:
+    def _log_deletion_failure(self, key: str, error: BaseException) -> None:
         __tracebackhide__ = self._reporter.sensitive  # as in `Reporter._log_failure`
         shown = error_for_log(error, sensitive=self._reporter.sensitive)
         _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)

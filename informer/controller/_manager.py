@@ -29,6 +29,7 @@ from informer._client.http.transport import CallsApi, Transport
 from informer._core import logs
 from informer._core._aio import EXITS, plain, type_and_place
 from informer._core.arguments import require_string, wrong_type
+from informer._core.errors import InformerError
 from informer._core.functions import require_takes
 from informer._core.seconds import as_seconds
 from informer._core.tasks import QuietTask, TaskGroup, create_task
@@ -357,8 +358,8 @@ class Manager:
                 entered.set_exception(error)
                 return
             if not entered.cancelled():  # If `start` was cancelled, its caller no longer needs the manager.
-                # Only a BaseException gets here from a reconcile or a handler, so only its message can quote an object.
-                cause = f"{type(error).__name__}: {error}" if isinstance(error, Exception) else type_and_place(error)
+                is_ours = isinstance(error, InformerError)  # The message of any other error may quote a Secret.
+                cause = f"{type(error).__name__}: {error}" if is_ours else type_and_place(error)
                 self._end_process(f"manager {self.name} has ended: {cause}")
             raise
         finally:

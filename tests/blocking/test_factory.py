@@ -364,7 +364,8 @@ def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, 
         with pytest.raises(InformerError) as raised:
             next(changes)
     assert isinstance(raised.value.__cause__, AttributeError)
-    eventually(lambda: "AttributeError: a bug" in caplog.text)
+    eventually(lambda: f"an unexpected AttributeError at {__file__}:" in caplog.text)
+    assert "a bug" not in caplog.text  # a message may quote a Secret
     assert pods.health.state == "stopped"
     with pytest.raises(InformerError, match="stopped by an unexpected AttributeError"):
         len(pods.lister)

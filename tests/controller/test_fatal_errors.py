@@ -65,6 +65,21 @@ async def test_base_exception_is_fatal(server, caplog, source, elect):
     assert "hunter2" not in caplog.text
 
 
+async def test_message_of_an_error_in_a_fatal_group_is_not_logged(server, caplog, monkeypatch):
+    """When a reconcile raises a group with a BaseException, the message of no member should be logged."""
+
+    async def fail(*_arguments):
+        raise BaseExceptionGroup("both", [ValueError("hunter2"), Abort()])
+
+    monkeypatch.setitem(SOURCES, "group", lambda manager, websites: manager.controller(websites, fail))
+    async with server.api_client() as api:
+        manager, (reason,) = await start_and_fail(server, api, "group", elect=False)
+        with pytest.raises(ValueError, match="hunter2"):
+            await manager.stop()
+    assert reason.startswith("manager test has ended: ValueError")
+    assert "hunter2" not in caplog.text
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["reconcile", "task", "handler"])
 async def test_message_is_not_logged_without_stop(server, caplog, source):

@@ -135,3 +135,18 @@ async def test_call_can_stop_the_manager(server, caplog):
         await asyncio.sleep(1)
         assert not manager.leads
     assert "have not ended" not in caplog.text
+
+
+async def test_cancelled_error_of_a_plain_function_is_only_logged(server, caplog):
+    """When a plain function raises CancelledError, as a cancelled task's `result()` does, the controller should go on."""
+
+    def on_deleted(_obj):
+        raise asyncio.CancelledError
+
+    calls = Calls()
+    async with observing(server, on_deleted, reconcile=calls):
+        await asyncio.sleep(1)
+        server.create(WEBSITES, named("shop/later"))
+        await asyncio.sleep(1)
+    assert calls == ["shop/a", "shop/later"]
+    assert "`on_deleted` failed for shop/a" in caplog.text
