@@ -37,7 +37,8 @@ class DaemonThread(Executor):
         if self._closed:
             raise RuntimeError("cannot submit a call after shutdown")
         future: Future[Any] = Future()
-        self._jobs.put((future, partial(fn, *args, **kwargs)))
+        # Not a `partial`, by which a leader would mistake a handler's call for one of `asyncio.to_thread`.
+        self._jobs.put((future, lambda: fn(*args, **kwargs)))
         return future
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: ARG002 - the base's signature

@@ -125,9 +125,7 @@ class Lease:
         Raises:
             ApiError: A request failed, so it is unknown whether this process holds the Lease.
         """
-        if self._extensions != self.own_records.extensions:
-            self._extensions = self.own_records.extensions
-            self._current = None
+        self._forget_outdated()
         if self._current is None:
             self._current = await self.read_if_available()
             if self._current is None:
@@ -148,6 +146,12 @@ class Lease:
         sent_at = self.clock()
         await self._write(record)
         return sent_at
+
+    def _forget_outdated(self) -> None:
+        """Forget `_current` if the thread has written since."""
+        if self._extensions != self.own_records.extensions:
+            self._extensions = self.own_records.extensions
+            self._current = None
 
     async def read_if_available(self) -> Mapping[str, Any] | None:
         """Read the Lease, and return None if another process holds it and it has not expired.
@@ -205,6 +209,7 @@ class Lease:
         """Try once to release the Lease. Return False after a conflict, which a cancelled renewal can cause by arriving
         late.
         """
+        self._forget_outdated()
         if self._current is None:
             self._current = await self._read()
         record = self._current.get("spec") or {}

@@ -13,7 +13,7 @@ from informer import connect
 from informer.controller import LeaderElector, Manager
 from informer.controller._leaderelection.stand_in import StandIn
 
-LEASE_DURATION, RENEW_DEADLINE = 5, 2.0
+LEASE_DURATION, RENEW_DEADLINE = 6, 2.0
 
 
 async def main(kubeconfig, journal, name, seed, pretend=None):

@@ -6,7 +6,7 @@ import time
 from informer.controller import LeaderElector
 from tests.controller.operating import LEASES
 
-LEASE_DURATION, RENEW_DEADLINE, RETRY_PERIOD = 4, 2.4, 0.2
+LEASE_DURATION, RENEW_DEADLINE, RETRY_PERIOD = 7, 4.5, 0.2
 LONG_BLOCK = LEASE_DURATION + 0.5
 """A standby would take over in this time."""
 

@@ -8,6 +8,7 @@ import logging
 import sys
 import threading
 import time
+from collections import deque
 from contextlib import asynccontextmanager
 
 import aiohttp
@@ -115,7 +116,7 @@ async def test_blocked_leader_keeps_its_lease(server, fatal, kind, tmp_path, cap
     assert [name for name in before | after if before[name] != after[name]] == ["renewTime"]
     assert len({request.headers["user-agent"] for request in lease_requests(server)}) == 1
     [warning] = warnings(caplog)
-    assert "a thread renews the lease default/operator for up to 32 s" in warning
+    assert f"a thread renews the lease default/operator for up to {8 * LEASE_DURATION} s" in warning
     assert record(server)["holderIdentity"] == ""
 
 
@@ -196,8 +197,8 @@ async def test_thread_replaces_a_silent_connection(server, api, fatal):
 @in_real_time
 async def test_thread_is_in_time_with_a_long_retry_period(api, fatal):
     """When `retry_period` is almost as long as `renew_deadline`, a blocked leader should keep its Lease."""
-    async with elector(api, fatal, lease_duration=8, renew_deadline=7, retry_period=5.6).lead() as leadership:
-        time.sleep(7.5)
+    async with elector(api, fatal, lease_duration=16, renew_deadline=15, retry_period=12).lead() as leadership:
+        time.sleep(15.5)
         leadership.check()
 
 
@@ -239,7 +240,7 @@ async def test_backlog_may_last_longer_than_the_limit(server, api, fatal):
     """When many reconciles that each block briefly keep the loop from renewing for longer than one task may, the
     leader should keep its Lease.
     """
-    names = {f"site-{number}" for number in range(20)}
+    names = {f"site-{number}" for number in range(round(2 * (LEASE_DURATION + RENEW_DEADLINE)) + 4)}
     for name in names:
         server.create(WEBSITES, website(name))
     done = asyncio.Event()
@@ -251,7 +252,7 @@ async def test_backlog_may_last_longer_than_the_limit(server, api, fatal):
             done.set()
 
     settings = {"leader_election": elector(api, fatal)}
-    async with asyncio.timeout(60), operating(server, reconcile, workers=20, manager=settings) as (manager, _):
+    async with asyncio.timeout(60), operating(server, reconcile, workers=100, manager=settings) as (manager, _):
         await done.wait()
         assert manager.leads
     assert fatal.reasons == []
@@ -259,13 +260,13 @@ async def test_backlog_may_last_longer_than_the_limit(server, api, fatal):
 
 @in_real_time
 @pytest.mark.usefixtures("little_patience")
-@pytest.mark.parametrize("seconds", [0.02, 0.1])
+@pytest.mark.parametrize("seconds", [0.02, 0.2])
 async def test_task_that_yields_often_is_not_limited(api, fatal, seconds):
     """When one task computes for longer than the limit, but yields often enough for the loop to renew the Lease, the
     leader should keep it.
     """
     async with elector(api, fatal).lead() as leadership:
-        for _ in range(round(2.5 * LEASE_DURATION / seconds)):
+        for _ in range(round((LEASE_DURATION + RENEW_DEADLINE + 1) / seconds)):
             time.sleep(seconds)
             await asyncio.sleep(0)
         leadership.check()
@@ -404,8 +405,8 @@ async def test_stalled_server_is_not_blamed_on_the_program(server, api, fatal, c
     """When the server stalls just after a short block, and then recovers, no warning should blame the event loop."""
     async with elector(api, fatal).lead() as leadership:
         stall = server.faults.add(match(resource=LEASES), faults.Delay(0.2), faults.Answer(503), times=None)
-        time.sleep(0.6)
-        await asyncio.sleep(0.5)
+        time.sleep(RENEW_DEADLINE / 5)
+        await asyncio.sleep(RENEW_DEADLINE / 5)
         server.faults.remove(stall)
         await asyncio.sleep(RENEW_DEADLINE)
         leadership.check()
@@ -434,6 +435,17 @@ async def test_term_ends_while_the_threads_write_is_in_flight(server, api, fatal
             leadership.keep_lease()
     assert answered.wait(60)
     assert record(server)["holderIdentity"] == ("me" if keeps else "")
+
+
+@in_real_time
+async def test_lease_is_released_right_after_a_long_block(server, api, fatal, monkeypatch):
+    """When the block ends after so many renewals by the thread that the loop's last record is forgotten, the Lease should
+    be released.
+    """
+    monkeypatch.setattr("informer.controller._leaderelection.lease.deque", lambda maxlen: deque(maxlen=6))
+    async with elector(api, fatal).lead():
+        time.sleep(LONG_BLOCK)
+    assert record(server)["holderIdentity"] == ""
 
 
 def stand_ins():

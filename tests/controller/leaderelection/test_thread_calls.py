@@ -139,6 +139,34 @@ async def test_calls_outside_the_term_do_not_count(server, api, fatal, driver):
     await asyncio.gather(before, after)
 
 
+@pytest.mark.parametrize("left_behind", ["poller", "handler"])
+async def test_background_work_does_not_hold_up_a_shutdown(server, api, fatal, driver, left_behind):
+    """When a task has left behind a poller that keeps calling `asyncio.to_thread`, or a slow handler with a thread of its
+    own, the manager should still release the Lease.
+    """
+    pollers = []
+
+    async def poll():
+        while True:
+            await asyncio.to_thread(lambda: (driver.began.set(), time.sleep(0.1)))
+
+    async def work():
+        if left_behind == "poller":
+            pollers.append(asyncio.create_task(poll()))
+        else:
+            manager.factory.informer(WEBSITES).add_handler(on_add=lambda _obj: driver(), in_thread=True)
+
+    server.create(WEBSITES, website())
+    manager = new_manager(api, fatal)
+    await manager.start()
+    manager.task(work)
+    await driver.running()
+    await manager.stop()
+    assert (record(server)["holderIdentity"], fatal.reasons) == ("", [])
+    for poller in pollers:
+        poller.cancel()
+
+
 async def test_block_that_ends_during_a_call_does_not_release_the_lease(server, api, fatal, driver):
     """When the `lead` block is cancelled during a call, the Lease should be left to expire, and the process should end
     before that.
