@@ -17,7 +17,7 @@ from informer._core.constant_reasons import constant
 from informer._core.problems import Path
 from informer._core.selectors import LabelMatcher, compile_label_selector, is_label_key, is_label_value
 from informer._models.expected import LazyProblem
-from informer._models.pydantic.types import schema
+from informer._models.pydantic.types import schema, unpruned_json_schema
 from informer._models.shapes import Shape
 
 _BAD_FIELDS = constant(
@@ -96,6 +96,10 @@ class LabelSelector(
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
         return schema(cls, cls._convert, msgspec.to_builtins, "dict_schema")
+
+    @classmethod
+    def __get_pydantic_json_schema__(cls, _schema: object, _handler: object) -> dict[str, Any]:
+        return unpruned_json_schema(type="object")
 
     @classmethod
     def _convert(cls, value: object) -> tuple[Self | None, str | None]:

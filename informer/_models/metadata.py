@@ -6,7 +6,7 @@ import msgspec
 
 from informer._codec.metadata import ObjectMeta
 from informer._core.objects import make_key
-from informer._models.pydantic.types import schema
+from informer._models.pydantic.types import schema, unpruned_json_schema
 
 
 class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
@@ -46,6 +46,10 @@ class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
         return schema(cls, cls._convert, msgspec.to_builtins, "dict_schema")
+
+    @classmethod
+    def __get_pydantic_json_schema__(cls, _schema: object, _handler: object) -> dict[str, Any]:
+        return unpruned_json_schema(type="object")
 
     @classmethod
     def _convert(cls, value: object) -> tuple[Self | None, str | None]:

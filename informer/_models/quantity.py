@@ -6,6 +6,7 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, ROUND_UP, Context, Decimal
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 from informer._models.leaves import leaf_type
+from informer._models.pydantic.types import unpruned_json_schema
 from informer.checks import _field_checks as field_checks
 from informer.checks._formats import quantity_problem, split_quantity
 
@@ -146,6 +147,11 @@ class Quantity(Decimal):
         if isinstance(value, str | int | float | Decimal) and not isinstance(value, bool):
             return cls(value)
         raise ValueError("not a quantity, which is a string such as 500m, or a number")
+
+    @classmethod
+    def __get_pydantic_json_schema__(cls, _schema: object, _handler: object) -> dict[str, Any]:
+        # A CRD has no type for a string or a number. `x-kubernetes-int-or-string` would reject `cpu: 0.5`.
+        return unpruned_json_schema()
 
     if TYPE_CHECKING:  # the operators themselves are installed at the end of the module
 

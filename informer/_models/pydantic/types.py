@@ -1,6 +1,6 @@
 """Tell pydantic how to read and write this library's types, such as `Duration` and `Metadata`.
 
-Only pydantic's own hook, `__get_pydantic_core_schema__`, leads here, so pydantic remains an optional dependency.
+Only pydantic's own hooks, such as `__get_pydantic_core_schema__`, lead here, so pydantic remains an optional dependency.
 """
 
 from collections.abc import Callable, Mapping
@@ -47,3 +47,12 @@ def schema(
         metadata={OWN_TYPE: cls},
         serialization=core.plain_serializer_function_ser_schema(serialize, info_arg=True),
     )
+
+
+def unpruned_json_schema(**keywords: str) -> dict[str, Any]:
+    """Return a JSON schema under which the API server stores a value unchanged, if the schema is used in a CRD.
+
+    pydantic describes a dict with `additionalProperties: true`, under which the server empties each nested object. A
+    list of the known fields would be no better for a selector, because pruning a misspelled field widens it.
+    """
+    return {**keywords, "x-kubernetes-preserve-unknown-fields": True}
