@@ -72,8 +72,8 @@ async def connect(
 
     - There is no default server address, `server` must begin with `https://` or `http://`, and SOCKS proxies are not
       supported.
-    - `POD_NAMESPACE` and `~/.netrc` are ignored. If a kubeconfig sets no namespace, the namespace is `default`, even
-      inside a pod.
+    - `POD_NAMESPACE`, `~/.netrc` and `kuberc` are ignored. If a kubeconfig sets no namespace, the namespace is
+      `default`, even inside a pod.
     - Credentials are sent to a plain `http:` server if it is on loopback. An OIDC issuer needs `https:`, unless it is
       on loopback too.
     - A file that is not valid UTF-8 or UTF-16 is rejected.

@@ -183,6 +183,8 @@ class Login:
             pems = (self._read_authority(), credentials.certificate, credentials.key)
             if tls is None or tls.pems != pems:
                 tls = Tls(self._cluster, *pems)
+                if self.tls:
+                    tls.take_over_files(self.tls)
         if (credentials, tls) != (self.credentials, self.tls):
             self.credentials, self.tls = credentials, tls
             self.ssl_context = tls.context if tls else None

@@ -76,13 +76,11 @@ class Tls:
         paths: The same three as file paths, for `ssl` and for a client's `Configuration`. All are None for a
             kubeconfig in memory, and if a temporary file is needed but cannot be written.
         context: The SSL context for new connections.
-        close: A function that deletes the temporary files among `paths`.
     """
 
     def __init__(self, cluster: Cluster, authority: Pem | None, certificate: Pem | None, key: Pem | None) -> None:
         self.pems = (authority, certificate, key)
-        self._temporary = ExitStack()
-        self.close = weakref.finalize(self, self._temporary.close)
+        self._files: dict[int, _TemporaryFile] = {}  # by index in `paths`
         # Do not use `create_default_context`. It requires key identifiers in certificates, which EKS
         # clusters from before 2020 lack.
         self.context = NamingContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -99,6 +97,25 @@ class Tls:
         except BaseException:
             self.close()
             raise
+
+    def take_over_files(self, old: Tls) -> None:
+        """Move into the temporary files of the `Tls` that this one replaces, because copies of a `Configuration` have
+        their paths.
+        """
+        for index, inherited in old._files.items():
+            if own := self._files.get(index):
+                try:
+                    inherited.write(own.path.read_bytes())
+                except OSError:  # A cleaner of temporary files may have deleted it.
+                    continue
+                own.close()
+                self.paths[index] = str(inherited.path)
+            self._files[index] = inherited
+
+    def close(self) -> None:
+        """Delete the temporary files."""
+        for file in self._files.values():
+            file.close()
 
     def _verify_server(self, cluster: Cluster, authority: Pem | None) -> None:
         if cluster.tls_server_name:
@@ -147,44 +164,64 @@ class Tls:
         if certificate and not key and _PRIVATE_KEY.search(certificate.content):
             key = certificate  # One PEM may contain both.
         try:
-            self.paths = [self._path_for(authority), self._path_for(certificate), self._path_for(key, secret=True)]
+            self.paths = [
+                self._path_for(0, authority),
+                self._path_for(1, certificate),
+                self._path_for(2, key, secret=True),
+            ]
         except ConfigError:
             if certificate and not _pipes_have_paths():
                 raise
+            self._files.clear()
             self._in_memory = True
 
-    def _path_for(self, pem: Pem | None, *, secret: bool = False) -> str | None:
+    def _path_for(self, index: int, pem: Pem | None, *, secret: bool = False) -> str | None:
         """Return the path of a PEM's own file, or else of a temporary copy. Only a `secret` copy keeps private keys."""
         if pem is None:
             return None
         if pem.path:
             return pem.path
         try:
-            descriptor, path = self._new_file(secret=secret)
-            os.write(descriptor, pem.content if secret else _PRIVATE_KEY.sub(b"", pem.content))
+            file = self._files[index] = _TemporaryFile(secret=secret)
+            file.write(pem.content if secret else _PRIVATE_KEY.sub(b"", pem.content))
         except OSError as error:
             problem = f"{pem.name} needs a temporary file: {error.strerror}; set TMPDIR to a writable folder"
             raise pem.entry.error(problem) from None
-        return str(path)
+        return str(file.path)
 
-    def _new_file(self, *, secret: bool) -> tuple[int, Path]:
-        """Create a file that only this user can read, and return its descriptor and path.
 
-        On Linux, a private key goes into a file without a name, so that a killed process leaves no key behind. A
-        certificate always gets a uniquely named file. Descriptor numbers are reused, so otherwise the paths in an
-        outdated `Configuration` could lead to another user's certificate and key.
-        """
+class _TemporaryFile:
+    """A file that only this user can read.
+
+    On Linux, a private key goes into a file without a name, so that a killed process leaves no key behind. A
+    certificate always gets a uniquely named file. Descriptor numbers are reused, so otherwise the paths in an
+    outdated `Configuration` could lead to another user's certificate and key.
+
+    Attributes:
+        path: The path under which the file can be opened.
+        close: A function that deletes the file. The garbage collector calls it too.
+    """
+
+    def __init__(self, *, secret: bool) -> None:
+        cleanup = ExitStack()
+        self.close = weakref.finalize(self, cleanup.close)
         if sys.platform == "linux" and secret:
             with suppress(OSError):  # Fall back on a named file if /proc is unavailable.
-                descriptor = _nameless_file()
-                self._temporary.callback(os.close, descriptor)
-                path = Path("/proc/self/fd").resolve() / str(descriptor)
-                path.chmod(0o600)
-                return descriptor, path
-        descriptor, name = tempfile.mkstemp(prefix="informer-", suffix=".pem")
-        self._temporary.callback(_delete, Path(name), os.getpid())
-        self._temporary.callback(os.close, descriptor)
-        return descriptor, Path(name)
+                self._descriptor = _nameless_file()
+                cleanup.callback(os.close, self._descriptor)
+                self.path = Path("/proc/self/fd").resolve() / str(self._descriptor)
+                self.path.chmod(0o600)
+                return
+        self._descriptor, name = tempfile.mkstemp(prefix="informer-", suffix=".pem")
+        self.path = Path(name)
+        cleanup.callback(_delete, self.path, os.getpid())
+        cleanup.callback(os.close, self._descriptor)
+
+    def write(self, content: bytes) -> None:
+        """Replace the content, or raise OSError if the file has been deleted."""
+        self.path.stat()  # Writing to the descriptor of a deleted file would succeed.
+        os.lseek(self._descriptor, 0, os.SEEK_SET)
+        os.ftruncate(self._descriptor, os.write(self._descriptor, content))
 
 
 def _nameless_file() -> int:
