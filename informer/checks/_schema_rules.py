@@ -332,8 +332,12 @@ def _multiple_of(schema: Schema) -> _ClassRules:
 
 
 def _is_multiple(factor: float, number: float) -> bool:
-    if isinstance(number, int):  # The API server truncates the factor, so no integer is a multiple of 0.5.
-        return factor >= 1 and number % int(factor) == 0
+    # The API server stores 5.0 as 5, so an integer may have been validated as a float, or with a truncated factor.
+    if isinstance(number, int) and factor >= 1:
+        if number % int(factor) == 0:
+            return True
+        if factor.is_integer():
+            return False
     tolerance = 1e-9 * abs(number)  # for rounding errors, so that 19.99 is a multiple of 0.01
     return abs(factor) <= tolerance or abs(math.remainder(number, factor)) <= tolerance  # `remainder` is slow for 1e308
 

@@ -246,3 +246,23 @@ def test_keyword_of_the_wrong_type_is_rejected(schema: str) -> None:
     """
     with pytest.raises(ValueError, match="of the schema at spec must be"):
         of_spec(schema)
+
+
+@pytest.mark.parametrize(
+    ("factor", "number", "is_valid"),
+    [
+        (0.5, 2, True),
+        (0.01, 10**6, True),
+        (2.5, 5, True),
+        (2.5, 4, True),
+        (2.5, 3, False),
+        (0.4, 1, False),
+        (3, 3 * 10**17 + 1, False),
+    ],
+)
+def test_integer_may_have_been_validated_as_a_float(factor: float, number: int, is_valid: bool) -> None:
+    """When an integer is stored under a fractional `multipleOf`, it should be valid if the server accepts it either as
+    an integer or as a float, such as 2.0.
+    """
+    check = checks.schema(crd({"type": "number", "multipleOf": factor}))
+    assert fields(check, number) == ([] if is_valid else ["spec"])

@@ -155,3 +155,18 @@ async def test_check_predicts_what_a_stricter_schema_rejects(crd: Cluster) -> No
     with pytest.raises(ApiException) as refused:
         await crd.patch(NODEPOOLS, "enum", {"spec": {"arch": "6502"}}, namespace=namespace)
     assert refused_fields(json.loads(refused.value.reason or "")["details"]["causes"]) == ["spec.arch"]
+
+
+@pytest.mark.parametrize("factor", [0.5, 0.4, 2.5, 3])
+async def test_stored_multiples_are_valid(cluster: Cluster, factor: float) -> None:
+    """When the server accepts a whole number under `multipleOf` as an integer or as a float, and so stores an integer,
+    `checks.schema` should accept that integer, and no other.
+    """
+    schema = {"type": "object", "properties": {"n": {"type": "number", "multipleOf": factor}}}
+    resource = await cluster.widgets(schema=schema)
+    check = checks.schema(crd_with(schema))
+    namespace = await cluster.namespace()
+    for number in range(-5, 11):
+        rejections = [await verdict(cluster, resource, namespace, {"n": sent}) for sent in (number, float(number))]
+        if number >= 0 or not all(rejections):  # The server's tolerance rejects some negative multiples.
+            assert bool(judged(check, resource, {"n": number})) == all(rejections), number
