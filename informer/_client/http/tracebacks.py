@@ -47,4 +47,7 @@ def _bare(key: Any) -> Any:
     """Return aiohttp's connection key without the proxy's password, and without the SSL context, which cannot be
     pickled.
     """
-    return key._replace(proxy=key.proxy and key.proxy.with_user(None), proxy_auth=None, ssl=key.ssl is not False)
+    bare = {"proxy": key.proxy and key.proxy.with_user(None), "ssl": key.ssl is not False}
+    if hasattr(key, "proxy_auth"):  # aiohttp 4 removes it.
+        bare["proxy_auth"] = None
+    return key._replace(**bare)

@@ -5,11 +5,13 @@ import os
 import pickle
 import subprocess
 import sys
+from collections import namedtuple
 from contextlib import AsyncExitStack
 
+import aiohttp
 import pytest
 
-from informer import ApiListerWatcher, ConfigError, ListOptions, WatchOptions, connect
+from informer import ApiListerWatcher, ConfigError, InformerFactory, ListOptions, WatchOptions, connect
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
 from informer.testing import FakeApiServer
@@ -176,3 +178,22 @@ def test_connecting_does_not_import_kubernetes_asyncio(path, authority, place):
     )
     assert done.stdout.split() == ["2"]
     assert ("no token at" if place == "pod without a token" else NOWHERE) in done.stderr
+
+
+async def test_refused_connection_is_retried_if_aiohttp_has_no_proxy_auth(monkeypatch, tmp_path):
+    """When aiohttp's connection key has no `proxy_auth`, as in version 4, an informer should retry a refused connection."""
+    key = namedtuple("ConnectionKey", "host port is_ssl ssl proxy")("127.0.0.1", 443, False, True, None)
+    errors = [aiohttp.ClientConnectorError(key, ConnectionRefusedError())]
+    original = aiohttp.TCPConnector.connect
+
+    async def refuse_once(*arguments, **options):
+        if errors:
+            raise errors.pop()
+        return await original(*arguments, **options)
+
+    monkeypatch.setattr(aiohttp.TCPConnector, "connect", refuse_once)
+    async with FakeApiServer([PODS]) as server, connect(server.kubeconfig(tmp_path / "config")) as api:
+        async with InformerFactory(api) as factory:
+            pods = factory.informer(PODS)
+            await factory.wait_for_sync(timeout=60)
+            assert (errors, pods.health.synced) == ([], True)
