@@ -70,6 +70,10 @@ class _DeferringPackage(ModuleType):
             setattr(self, name, value)
         return value
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pickle the package by its name. cloudpickle does that for a module, but not for a subclass of its type."""
+        return import_module, (self.__name__,)
+
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
         """Load everything, because `dir`, `vars`, `mock.patch` and a star import expect to find it here."""

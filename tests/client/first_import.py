@@ -6,6 +6,7 @@ import copy
 import inspect
 import json
 import pickle
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -128,6 +129,16 @@ async def pickles_work():
     assert pickle.loads(b"ckubernetes_asyncio.client.models.v1_node\nV1Node\n.") is client.V1Node
     pod = client.V1Pod(metadata=client.V1ObjectMeta(name="a"))
     assert pickle.loads(pickle.dumps(pod)) == pod == copy.deepcopy(pod)
+
+
+async def cloudpickle_sends_a_function_that_uses_the_package():
+    import cloudpickle
+
+    client = import_module(OURS).client
+    pickled = cloudpickle.dumps(lambda: client.V1Pod(kind="Pod").kind)
+    assert pickle.loads(pickled)() == "Pod"
+    receiver = [sys.executable, "-c", "import pickle, sys; print(pickle.load(sys.stdin.buffer)())"]
+    assert subprocess.check_output(receiver, input=pickled).strip() == b"Pod"  # noqa: ASYNC221
 
 
 async def patches_work():

@@ -28,6 +28,7 @@ def run(*arguments: str, options: tuple[str, ...] = ()) -> str:
         "late_api_class_watch_and_stream_work",
         "submodules_and_missing_names_behave_as_usual",
         "pickles_work",
+        "cloudpickle_sends_a_function_that_uses_the_package",
         "patches_work",
         "threads_get_the_same_classes",
         "process_keeps_its_settings",
