@@ -160,3 +160,66 @@ decoding.wait()
 """
     with program(source, kubeconfig) as process:
         assert process.stdout.read() == "1\n"
+
+
+def test_requests_import_nothing_in_the_background(server, arguments):
+    """When a started factory sends its first requests, its thread should import no module. A child that is forked at
+    that moment would inherit the module's import lock, and never sync.
+    """
+    source = """
+import logging, time
+from informer import Resource, checks
+
+logging.basicConfig(filename=os.devnull)
+
+class Reporter:
+    def find_spec(self, name, *_):
+        if threading.current_thread() is not threading.main_thread():
+            print("imported", name)
+
+check = checks.duration("metadata.name")
+sys.meta_path.insert(0, Reporter())
+factory.informer(PODS).add_handler(on_add=lambda _: None)
+factory.informer(PODS, namespace="shop", checks=[check])
+factory.wait_for_sync()
+for missing in (Resource("", "v1", "podz"), Resource("app", "v1", "deployments")):
+    informer = factory.informer(missing)
+    while not informer.health.last_error:
+        time.sleep(0.01)
+print("done")
+"""
+    with program(START.partition("pods = ")[0] + source, *arguments) as process:
+        assert process.stdout.read() == "done\n"
+
+
+def test_child_that_is_forked_during_the_first_request_syncs(server, kubeconfig):
+    """When a process forks while its factory's thread sends the first request, a factory in the child should sync."""
+    source = """
+import os, sys, threading
+from informer import blocking
+from informer.resources import PODS
+
+parent, may_fork, has_forked = os.getpid(), threading.Event(), threading.Event()
+
+def pause_in_a_module(event, _arguments):
+    if event == "exec" and os.getpid() == parent and threading.current_thread() is not threading.main_thread():
+        may_fork.set()
+        has_forked.wait()
+
+factory = blocking.InformerFactory(blocking.connect(sys.argv[1]))
+factory.start()
+sys.addaudithook(pause_in_a_module)
+threading.Thread(target=lambda: (factory.informer(PODS).wait_for_sync(), may_fork.set())).start()
+may_fork.wait()
+if os.fork() == 0:
+    import signal
+    signal.alarm(30)
+    with blocking.InformerFactory(blocking.connect(sys.argv[1])) as own:
+        own.informer(PODS).wait_for_sync()
+    print("synced")
+    os._exit(0)
+has_forked.set()
+os.wait()
+"""
+    with program(source, kubeconfig) as process:
+        assert process.stdout.read() == "synced\n"

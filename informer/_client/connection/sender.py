@@ -7,6 +7,7 @@ import copy
 import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
+from importlib import import_module
 from urllib.parse import urlencode
 
 import aiohttp
@@ -22,6 +23,11 @@ _MAX_CONNECTIONS = 100
 # If a write names no field manager, as those of Leases do not, the API server uses the text before the first slash. That
 # text is the same as kubernetes-asyncio's, so that `managedFields` does not depend on which client has sent a write.
 _USER_AGENT = "OpenAPI-Generator/kube-informer/python"
+
+# A request, or the hint after a 404, would import these lazily on the thread of a blocking factory. A child that is
+# forked at that moment would inherit the module's import lock, and hang.
+for _module in ("informer._client.http.api_errors", "informer.resources", "difflib"):
+    import_module(_module)
 
 
 class Sender(Transport):
