@@ -20,7 +20,7 @@ from informer._models import classes
 from informer._models.hints import ShapeBuilder
 from informer._models.positions import Position, members_of, positions_in, readers_of
 from informer._models.pydantic import schemas as pydantic_schemas
-from informer._models.pydantic.nodes import Node, NodeTree
+from informer._models.pydantic.nodes import Node, tree_of
 
 _OUR_PACKAGE = __name__.partition(".")[0]
 
@@ -107,7 +107,7 @@ def _is_users_model(cls: Any) -> bool:
 @lru_cache(64)
 def _of_class(cls: type) -> SecretFields | None:
     try:
-        root = NodeTree(cls).root if pydantic_schemas.is_model(cls) else ShapeBuilder(lambda: None).of_model(cls)
+        root = tree_of(cls).root if pydantic_schemas.is_model(cls) else ShapeBuilder(lambda: None).of_model(cls)
     except Exception:  # noqa: BLE001 - the class may have any type that only the decoder can read
         return None
     return SecretFields.of(root)

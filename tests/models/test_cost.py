@@ -19,15 +19,18 @@ from informer import Duration, KubeObject, Problem, Quantity
 from informer._core.constant_reasons import is_constant
 from informer._degraded.validator import PrivateDecoder, Validator
 from informer._models import class_shape, decode_errors, keys, reader, spelling
+from informer._models.pydantic import nodes
 from informer._models.pydantic import spelling as pydantic_spelling
 from informer._models.pydantic.models import PydanticShape
 from informer._models.reader import Reader
 from tests.bench import growth_decoders
 from tests.bench import growth_models as jobs
 from tests.bench.growth_models import Branch, Twig, holding, wide
+from tests.controller.operating import WEBSITES
 from tests.models import reading
 from tests.models.reading import REQUIRED, THINGS, each_library
 from tests.models.test_decode_errors import noted
+from tests.models.writing import reconciled
 from tests.test_growth import Lines
 
 with_typed_dict = pytest.mark.parametrize("library", [*reading.LIBRARIES, "TypedDict"])
@@ -550,6 +553,19 @@ def test_typo_is_found_in_a_wide_object(library, caplog):
     with caplog.at_level(logging.WARNING, "informer.models"):
         assert not problems(library, make(library, refersh=(int, 0)), {f"a{n}": 1 for n in range(200)} | {"refresh": 1})
     assert "'refresh'" in caplog.text
+
+
+async def test_class_is_analysed_once_for_an_informer_and_an_edit(server):
+    """When an informer and an edit use one pydantic class, its schema should be analysed only once."""
+    pydantic = pytest.importorskip("pydantic")
+    model = pydantic.create_model("Site", spec=(dict[str, int], ...))
+
+    async def act(_site, context):
+        await context.edit(WEBSITES, "a", lambda site: site.model_copy(update={"spec": {"size": 2}}), model=model)
+
+    with mock.patch.object(nodes, "NodeTree", wraps=nodes.NodeTree) as analysis:
+        assert (await reconciled(server, model, {"size": 1}, act))["spec"] == {"size": 2}
+    assert analysis.call_count == 1
 
 
 def test_key_that_a_validator_may_read_is_tried_once():

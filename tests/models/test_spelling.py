@@ -56,6 +56,16 @@ def test_typo_in_an_optional_attribute_warns_once(library, caplog):
 
 
 @each_kind
+def test_each_reader_of_a_class_warns_of_a_typo(library, caplog):
+    """When several informers share a class with a typo, each should warn, whatever keys the others have seen."""
+    model = spec_class(library, refersh=(int, 0))
+    read_all(model, {"refersh": 1, "other": 1})
+    read_all(model, {"refresh": 1})
+    read_all(model, {"refresh": 1})
+    assert len(warnings(caplog)) == 2
+
+
+@each_kind
 @pytest.mark.parametrize(
     ("attribute", "key"),
     [

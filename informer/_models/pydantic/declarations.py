@@ -3,6 +3,7 @@
 import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
 from informer._models import classes, declarations
@@ -11,6 +12,7 @@ from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.schemas import PydanticField
 
 
+@lru_cache(1024)
 def refuse_unenforced(hint: Any) -> None:
     """Raise `UnenforcedError` if a class that pydantic reads has a declaration that pydantic ignores."""
     for schema in pydantic_schemas.walk(pydantic_schemas.adapter(hint).core_schema):

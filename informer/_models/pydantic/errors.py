@@ -6,7 +6,7 @@ the locations together.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, NamedTuple
 
 from informer._codec import fields
@@ -14,7 +14,8 @@ from informer._core.problems import Path, Problem
 from informer._models import limits
 from informer._models.decode_errors import pydantic_errors, pydantic_message
 from informer._models.expected import MISSING, UNSPECIFIED, LazyProblem
-from informer._models.pydantic.nodes import Node, NodeTree
+from informer._models.pydantic.nodes import Node, tree_of
+from informer._models.pydantic.spelling import SeenKeysByPosition
 from informer._models.pydantic.types import is_from_our_parser
 from informer._models.shapes import split_array
 from informer._models.spelling import missing_field
@@ -36,7 +37,9 @@ class PendingError(NamedTuple):
     details: ErrorDetails
 
 
-def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -> Iterator[tuple[Path, LazyProblem]]:
+def locate(
+    node: Node, errors: Sequence[PendingError], raw: bytes, path: Path, seen_keys: SeenKeysByPosition
+) -> Iterator[tuple[Path, LazyProblem]]:
     """Yield the path and the problem for the errors at or below one position, whose JSON is `raw`."""
     if node.is_union:
         errors = _errors_of_likeliest_branch(errors, raw)
@@ -51,13 +54,13 @@ def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -
                 yield (*path, step), child.expected.lazy_problem(children[step], (*path, step), MISSING)
             else:
                 undeclared = (key for key in children if key not in node.fields)
-                was_seen = node.spelling.was_seen(str(step))
+                was_seen = seen_keys[node.spelling].was_seen(str(step))
                 yield (
                     (*path, step),
                     partial(missing_field, child.expected, (*path, step), undeclared, was_seen=was_seen),
                 )
         elif step in children:
-            yield from locate(child, below, children[step], (*path, step))
+            yield from locate(child, below, children[step], (*path, step), seen_keys)
         else:  # a validator created this field, so the nearest real position is blamed
             own_errors.append(below[0].details)
 
@@ -86,16 +89,11 @@ def first_error(error: Exception) -> ErrorDetails:
 def limit_of_argument(cls: type, error: ErrorDetails) -> limits.Limit | None:
     """Return the declared limit for which the constructor of a pydantic dataclass has rejected an argument."""
     name, *steps = error["loc"]
-    node = _root_of(cls).fields.get(name, Node(UNSPECIFIED))
+    node = tree_of(cls).root.fields.get(name, Node(UNSPECIFIED))
     if not steps or node.item is None:
         return limits.of_pydantic(node.limits, error)
     limit = limits.of_pydantic(node.item.limits, error)
     return limit and limit.for_each("item" if isinstance(steps[0], int) else "value")
-
-
-@lru_cache(1024)
-def _root_of(cls: type) -> Node:
-    return NodeTree(cls).root
 
 
 def _errors_of_likeliest_branch(errors: Sequence[PendingError], raw: bytes) -> Sequence[PendingError]:

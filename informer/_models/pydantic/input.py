@@ -27,6 +27,7 @@ from informer._models.fast_path import RAW_NULL
 from informer._models.pydantic.attempts import STEPS_PER_ERROR, steps_to_copy
 from informer._models.pydantic.nodes import Node
 from informer._models.pydantic.precheck import Precheck
+from informer._models.pydantic.spelling import SeenKeysByPosition
 from informer._models.shapes import split_array, split_object
 from informer._models.spelling import missed_key
 
@@ -53,6 +54,7 @@ class Normalizer:
 
     Attributes:
         precheck: Is told about the undeclared keys that were found.
+        seen_keys: Is told about all keys, to find typos.
         is_recursive: The class contains itself, so errors at many levels may copy the same value.
         rejected_keys: The undeclared keys that pydantic has rejected in an earlier attempt. They are removed.
         suspects: The values found so far that pydantic might coerce, by path.
@@ -62,6 +64,7 @@ class Normalizer:
     """
 
     precheck: Precheck
+    seen_keys: SeenKeysByPosition
     is_recursive: bool
     rejected_keys: AbstractSet[object] = frozenset()
     suspects: dict[Path, object] = Factory(dict)
@@ -140,7 +143,7 @@ class Normalizer:
 
     def _normalize_fields(self, merged: Node, found: Mapping[str, Raw], path: Path, repeats: int) -> dict[str, Raw]:
         node = _variant(merged, found)
-        node.spelling.note_present(found)
+        self.seen_keys[node.spelling].note_present(found)
         kept = dict.fromkeys(node.null_if_absent, RAW_NULL)
         for key, raw in found.items():
             value_node = node.fields.get(key, node.item)
@@ -163,7 +166,7 @@ class Normalizer:
             return  # an earlier object had it too, so its spelling has been checked
         declared_key = node.spelling.key_in_other_style(key)
         if declared_key is None:
-            node.spelling.check_for_typo(key)
+            self.seen_keys[node.spelling].check_for_typo(key)
             self.precheck.ignore(node, key)
         elif found[key] != RAW_NULL and not node.spelling.has_value(declared_key, found):
             self.missed_keys.append(MissedKey(node, (*path, key), declared_key))

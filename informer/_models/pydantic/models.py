@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any, Self, get_origin
 
-from attrs import define, evolve
+from attrs import Factory, define, evolve
 from msgspec import Raw
 
 from informer._codec import fields as json_fields
@@ -33,9 +33,10 @@ from informer._models.pydantic.attempts import STEPS_PER_ERROR, count_values
 from informer._models.pydantic.declarations import refuse_unenforced
 from informer._models.pydantic.errors import ErrorDetails, PendingError, locate
 from informer._models.pydantic.input import MAX_SUSPECTS, MissedKey, Normalizer
-from informer._models.pydantic.nodes import Node, NodeTree
+from informer._models.pydantic.nodes import Node, NodeTree, tree_of
 from informer._models.pydantic.precheck import Precheck
 from informer._models.pydantic.schemas import PydanticField
+from informer._models.pydantic.spelling import SeenKeysByPosition
 from informer._models.shapes import Shape
 from informer._models.spelling import fold, warn_of_timedelta
 from informer._models.tags import Outline, Tag
@@ -64,6 +65,7 @@ class PydanticShape(Shape):
     _precheck: Precheck
     is_recursive: bool
     _max_cheap_values: int  # so few cannot exceed the budget, unless the class is recursive
+    _seen_keys: SeenKeysByPosition = Factory(SeenKeysByPosition)
 
     @classmethod
     def of(cls, hint: Any) -> Self:
@@ -76,7 +78,7 @@ class PydanticShape(Shape):
         try:
             if pydantic_schemas.is_model(model):
                 model.model_rebuild()  # resolves the names that were not yet defined when the class was
-            nodes = NodeTree(hint)
+            nodes = tree_of(hint)
         except Exception as error:  # noqa: BLE001 - pydantic's exception classes cannot be imported here
             reason = str(error).splitlines()[0]
             raise TypeError(f"the type of {_unresolved_attribute(model)} cannot be resolved: {reason}") from None
@@ -139,7 +141,7 @@ class PydanticShape(Shape):
         if errors:  # a union may go on to its next class
             work.spend(_STEPS_TO_REJECT + 4 * len(raw) + STEPS_PER_ERROR * len(errors))
         pending = [PendingError(error["loc"], error) for error in errors[:_MAX_ERRORS]]
-        located = dict(first_findings(locate(self.root, pending, raw, path)))
+        located = dict(first_findings(locate(self.root, pending, raw, path, self._seen_keys)))
         problems += [*located.values(), *(problem for at, problem in overlooked if at not in located)]
         return value
 
@@ -150,7 +152,7 @@ class PydanticShape(Shape):
 
         `rejection` is the error for `raw` as it is, if pydantic has already seen that.
         """
-        normalizer = Normalizer(self._precheck, self.is_recursive)
+        normalizer = Normalizer(self._precheck, self._seen_keys, self.is_recursive)
         normalized = bytes(normalizer.normalize(self.root, Raw(raw), ()))
         all_up_to = _MAX_ERRORS_WITH_UNKNOWN_FIELDS if normalizer.has_forbidden_keys else 0
         if rejection is not None and normalized == raw:
@@ -162,7 +164,7 @@ class PydanticShape(Shape):
         # and a union may use them to choose its class.
         rejected_keys = {error["loc"][-1] for error in errors if error["type"] in _UNKNOWN_FIELD_ERRORS}
         if rejected_keys:
-            remover = Normalizer(self._precheck, self.is_recursive, rejected_keys)
+            remover = Normalizer(self._precheck, self._seen_keys, self.is_recursive, rejected_keys)
             normalized = bytes(remover.normalize(self.root, Raw(raw), ()))
             value, errors = self._validate(normalized)
 
@@ -282,7 +284,7 @@ def _dataclass_needs_pydantic(cls: Any) -> bool:
     """Decide whether a pydantic dataclass depends more on pydantic's features or on our rules for dataclasses."""
     try:
         classes = pydantic_schemas.classes_in(cls)
-        nodes = NodeTree(cls)
+        nodes = tree_of(cls)
     except Exception:  # noqa: BLE001 - an unresolvable hint, which is then reported as for any dataclass
         return False
     if any(map(_has_alias, classes[cls])):

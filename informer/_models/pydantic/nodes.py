@@ -14,7 +14,7 @@ node of each class (`Node.variants`).
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, Literal, NamedTuple
 from uuid import UUID
 
@@ -144,6 +144,12 @@ class Node:
     def with_item(self) -> list[Node]:
         """Return this node, followed by the node of its items if it is a collection."""
         return [self, self.item] if self.item else [self]
+
+
+@lru_cache(1024)
+def tree_of(cls: Any) -> NodeTree:
+    """Return the nodes of a class. All its readers share them, because a generated class takes seconds to analyse."""
+    return NodeTree(cls)
 
 
 class NodeTree:

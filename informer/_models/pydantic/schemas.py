@@ -66,17 +66,18 @@ def adapter(cls: Any) -> Any:
 
 def walk(schema: Any) -> Iterator[Schema]:
     """Yield a schema and every schema nested in it."""
-    if isinstance(schema, list | tuple):
-        for item in schema:
-            yield from walk(item)
-    elif isinstance(schema, dict):
-        # Other dicts map names to schemas, and one of those names may be "type" or "default".
-        is_schema = isinstance(schema.get("type"), str)
-        if is_schema:
-            yield schema
-        for key, entry in schema.items():
-            if not (is_schema and key in _USER_DATA):
-                yield from walk(entry)
+    pending = [schema]  # with recursion, each schema would pass through one generator for each level above it
+    while pending:
+        value = pending.pop()
+        if isinstance(value, dict):
+            # Other dicts map names to schemas, and one of those names may be "type" or "default".
+            if isinstance(value.get("type"), str):
+                yield value
+                pending += [entry for key, entry in reversed(value.items()) if key not in _USER_DATA]
+            else:
+                pending += reversed(value.values())
+        elif isinstance(value, list | tuple):
+            pending += reversed(value)
 
 
 def is_users_function(function: object) -> bool:
