@@ -5,13 +5,14 @@ import importlib.metadata
 import importlib.util
 import json
 import platform
+import shutil
 import time
 from pathlib import Path
 from typing import Any
 
 import informer
 from tests import controlplane
-from tests.bench.operators import beside_checkout, beside_kopf
+from tests.bench.operators import beside_checkout, beside_kopf, instructions
 from tests.bench.report import describe_runs, put_into, table
 
 SCENES = {"config-map": ("a ConfigMap", [1000]), "workload": ("a Deployment and a Service", [1000])}
@@ -50,6 +51,7 @@ if __name__ == "__main__":
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
     parser.add_argument("--if-possible", action="store_true", help="exit with 0 if a program is missing")
     parser.add_argument("--beside", type=Path, metavar="CHECKOUT", help="compare with that checkout instead of kopf")
+    parser.add_argument("--instructions", action="store_true", help="with --beside, count them with valgrind")
     parser.add_argument("--pairs", type=int, default=5, metavar="N", help="with --beside; default: 5")
     parser.add_argument(
         "--runs", type=int, default=3, metavar="N", help="of each operator, without --beside; default: 3"
@@ -59,6 +61,8 @@ if __name__ == "__main__":
         parser.error("--objects is at least 1")
     if min(options.pairs, options.runs) < 1:
         parser.error("--pairs and --runs must be at least 1")
+    if options.instructions and not (options.beside and shutil.which("valgrind")):
+        parser.error("--instructions needs --beside, and valgrind on PATH")
     try:
         if platform.system() != "Linux":
             raise controlplane.MissingProgramError("they need Linux")
@@ -69,7 +73,11 @@ if __name__ == "__main__":
         parser.exit(0 if options.if_possible else 2, f"Operators are not measured: {why}.\n")
     if options.beside:
         for scene in options.scene or SCENES:
-            for size in options.objects or [1000]:
-                beside_checkout.compare(options.beside, scene, size, options.pairs)
+            if options.instructions:
+                for size in options.objects or [60]:
+                    instructions.compare(options.beside, scene, size)
+            else:
+                for size in options.objects or [1000]:
+                    beside_checkout.compare(options.beside, scene, size, options.pairs)
     else:
         run(options.out, options.scene or [*SCENES], options.objects, options.runs)

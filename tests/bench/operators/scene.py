@@ -5,7 +5,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -108,10 +108,11 @@ async def running(
     checkout: Path = ROOT,
     *options: str,
     namespace: str = "default",
+    under: Sequence[str] = (),
 ) -> AsyncIterator[Operator]:
-    """Run `with_informer` or `with_kopf` on the library in a checkout."""
+    """Run `with_informer` or `with_kopf` on the library in a checkout, and `under` a command such as valgrind."""
     variables = environment(cluster, checkout) | {"WEBSITES_NAMESPACE": namespace}
-    command = [sys.executable, Path(__file__).with_name(f"{program}.py"), str(objects), scene, *options]
+    command = [*under, sys.executable, Path(__file__).with_name(f"{program}.py"), str(objects), scene, *options]
     process = await asyncio.create_subprocess_exec(*command, env=variables, stdout=subprocess.PIPE)
     async with within(process, GIVE_UP_SECONDS):
         yield Operator(process)
