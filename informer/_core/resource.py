@@ -133,6 +133,9 @@ class Resource:
         if (self.group, self.plural) == ("", "secrets"):
             object.__setattr__(self, "sensitive", True)  # A caller cannot turn this off for core Secrets.
 
+    def __hash__(self) -> int:
+        return hash(self.plural)  # It nearly always differs, and each write looks up dozens of keys with a resource.
+
     @classmethod
     def parse(cls, text: str) -> Self:
         """Parse kubectl's fully qualified form `plural.version.group`, such as `deployments.v1.apps` or `pods.v1`.

@@ -5,12 +5,13 @@ That import loads every generated API class and model. It takes about 40 MB, and
 
 import copy
 import json
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
-from urllib.parse import urlencode
 
 import aiohttp
+from yarl import URL
 
 from informer._client.connection.login import Login
 from informer._client.connection.session import Session, Source
@@ -20,6 +21,9 @@ from informer._client.http.transport import SESSION_CLOSED, Request, Transport, 
 
 # The same limit as kubernetes-asyncio's. Lists and watches do not count against it: see `http/pool.py`.
 _MAX_CONNECTIONS = 100
+_NO_TIMEOUT = aiohttp.ClientTimeout(total=None)
+_PLAIN_PATH = re.compile(r"(?:/[\w:~-][\w.:~-]*+)++", re.ASCII)
+"""A path that has nothing to encode or to normalize, such as a space or `..`."""
 # If a write names no field manager, as those of Leases do not, the API server uses the text before the first slash. That
 # text is the same as kubernetes-asyncio's, so that `managedFields` does not depend on which client has sent a write.
 _USER_AGENT = "OpenAPI-Generator/kube-informer/python"
@@ -50,6 +54,7 @@ class Sender(Transport):
         self.session = Session(source, _MAX_CONNECTIONS)
         self.context = context
         self._host = host
+        self._url = URL(host)
         self._server = without_user(host)
         self._namespace = namespace
         self._headers = headers
@@ -71,20 +76,27 @@ class Sender(Transport):
         return connector
 
     async def _send(self, request: Request) -> aiohttp.ClientResponse:
-        url = self._host + request.path
-        if request.query:
-            url += f"?{urlencode(request.query)}"
+        url = self._url_of(request.path, request.query)
         timeout, body = request.timeout, request.body
         if not isinstance(timeout, aiohttp.ClientTimeout):
-            timeout = aiohttp.ClientTimeout(total=timeout or None)
+            timeout = aiohttp.ClientTimeout(total=timeout) if timeout else _NO_TIMEOUT
         headers = {**self._headers, **request.headers}
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body)
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         try:
             return await self.session.request(request.method, url, headers=headers, data=data, timeout=timeout)
         except SESSION_CLOSED as error:
             if self.session.closed:
                 raise ConnectionResetError("the ApiClient is closed") from error
             raise
+
+    def _url_of(self, path: str, query: Mapping[str, str]) -> URL:
+        """Return the URL of a request. Given a string, aiohttp would parse and encode it a second time."""
+        "".join(query.values()).encode()  # Raise for a lone surrogate, which yarl would drop from a selector.
+        if not _PLAIN_PATH.fullmatch(path):
+            return URL(self._host + path).extend_query(query)
+        base = self._url
+        path = base.raw_path.removesuffix("/") + path
+        return URL.build(scheme=base.scheme, authority=base.raw_authority, path=path, query=query, encoded=True)
 
     async def with_own_connections(self) -> Sender:
         """Return a copy with a new session on the same `Source`."""

@@ -91,9 +91,11 @@ class Session:
 
     def route(self, host: str, headers: Mapping[str, str]) -> Route:
         """Return what a request with these headers would carry now, without renewing the credentials."""
-        return Route(host, *self._headers_and_route(host, dict(headers)))
+        return Route(host, *self._headers_and_route(URL(host), dict(headers)))
 
-    async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
+    async def request(
+        self, method: str, url: URL | str, *, headers: Any = None, **options: Any
+    ) -> aiohttp.ClientResponse:
         """Send a request with the current credentials.
 
         After a certificate error, retry once if the certificates have changed on disk. After a 401, renew the
@@ -102,6 +104,7 @@ class Session:
         login = self._login
         if self._session.closed:
             raise RuntimeError("the client is closed; use it inside of `async with informer.connect()`")
+        url = URL(url)
         # Remove the token that the client copied from its configuration, because it may be renewed below. Any other
         # Authorization header was set by the caller, and is kept.
         headers = dict(headers or {})
@@ -134,7 +137,7 @@ class Session:
             return await self._send(method, url, headers, options)
 
     async def _send(
-        self, method: str, url: str, given: dict[str, str], options: dict[str, Any]
+        self, method: str, url: URL, given: dict[str, str], options: dict[str, Any]
     ) -> aiohttp.ClientResponse:
         headers, route = self._headers_and_route(url, given)
         if not redirects.is_ours():
@@ -144,7 +147,7 @@ class Session:
         redirects.refuse(response)
         return response
 
-    def _headers_and_route(self, url: str, given: dict[str, str]) -> tuple[list[tuple[str, str]], dict[str, Any]]:
+    def _headers_and_route(self, url: URL, given: dict[str, str]) -> tuple[list[tuple[str, str]], dict[str, Any]]:
         """Return all headers of a request, and aiohttp's arguments for TLS and the proxy."""
         login, headers = self._login, list(given.items())
         if login.credentials.authorization and not _has(given, "authorization"):
@@ -156,7 +159,7 @@ class Session:
         route: dict[str, Any] = {"proxy": login.proxy}
         if login.ssl_context:
             # Enlarge a list's buffer here, which works from the first byte and with any aiohttp version.
-            if "watch=" not in url:
+            if "watch=" not in url.raw_query_string:
                 route["read_bufsize"] = READ_AHEAD // 2
             route["ssl"] = login.ssl_context
             route |= _server_name_option(login.ssl_context, url)
@@ -171,13 +174,13 @@ class Session:
         return headers, route
 
 
-def _server_name_option(context: ssl.SSLContext, url: str) -> dict[str, str | None]:
+def _server_name_option(context: ssl.SSLContext, url: URL) -> dict[str, str | None]:
     """Return aiohttp's argument for `tls-server-name`, because aiofastnet does not call `NamingContext.wrap_bio`."""
     if not isinstance(context, NamingContext) or not context.names:
         return {}
     if "aiofastnet" not in sys.modules:  # Avoid the argument, because it also applies after a redirect to another host.
         return {}
-    return {"server_hostname": context.names.get(URL(url).raw_host)}
+    return {"server_hostname": context.names.get(url.raw_host)}
 
 
 def _has(headers: dict[str, str], name: str) -> bool:

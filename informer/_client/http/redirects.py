@@ -8,8 +8,7 @@ before following a redirect. The hook only raises for the library's own requests
 The session of `informer.connect` checks `is_ours` instead, because tracing adds about 40 calls to each request.
 """
 
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import cache
 from typing import Any
@@ -35,8 +34,7 @@ class RedirectedError(Exception):
         self.status = status
 
 
-@contextmanager
-def refused() -> Iterator[None]:
+class refused:  # noqa: N801 - used like a function, but cheaper than a `contextmanager`
     """Make a redirect inside the block raise an error before anything is sent to its target.
 
     This needs `add_hook` on the client's session, which a wrapper that only forwards `call_api` does not expose. For
@@ -45,12 +43,13 @@ def refused() -> Iterator[None]:
     Raises:
         RedirectedError: A request inside the block was redirected.
     """
-    token = _ours.set(True)
-    try:
-        yield
-    finally:
+
+    def __enter__(self) -> None:
+        self._token = _ours.set(True)
+
+    def __exit__(self, *_: object) -> None:
         with suppress(ValueError):  # The reset fails if the garbage collector closes the coroutine in another context.
-            _ours.reset(token)
+            _ours.reset(self._token)
 
 
 def add_hook(traces: list[object]) -> None:

@@ -3,10 +3,11 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import Any
 
 from attrs import frozen
+lazy import aiohttp
 
 from informer._client.http import credentials
 from informer._client.http.limited import LimitedBody
@@ -72,10 +73,14 @@ async def request(
         AnswerTooLargeError: A successful response is larger than `RESPONSE_BYTES`.
     """
     what = f"{method} {path}"
-    with api_errors.errors_as_api_error(what, timeout or timeouts.ONE_OBJECT):
+    as_api_error = api_errors.errors_as_api_error  # Import it now, because the error may be a lack of descriptors.
+    try:
         reply = await exchange(
             api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
         )
+    except Exception:
+        with as_api_error(what, timeout or timeouts.ONE_OBJECT):
+            raise
     return reply.checked(what, sensitive=sensitive, path=path, sent=body)
 
 
@@ -99,14 +104,18 @@ async def exchange(
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
 
     async def send() -> Reply:
-        async with nullcontext() if timeout is None else asyncio.timeout(timeout):
-            response = await api.send(
-                method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
-            )
-            return Reply(response.status, response.headers, await _read(response, f"{method} {path}"))
+        response = await api.send(
+            method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
+        )
+        return Reply(response.status, response.headers, await _read(response, f"{method} {path}"))
 
+    async def send_in_time() -> Reply:
+        async with asyncio.timeout(timeout):
+            return await send()
+
+    attempt = send if timeout is None else send_in_time
     token = api.token_fingerprint()
-    reply = await send()
+    reply = await attempt()
     if reply.status != 401:
         return reply
     if on_unauthorized is not None:
@@ -116,14 +125,18 @@ async def exchange(
         except Exception:  # noqa: BLE001 - the caller's function
             _log.exception("%s %s: on_unauthorized failed", method, path)
             return reply
-        return await send()  # Always retry, because a renewed certificate does not change the token's fingerprint.
+        return await attempt()  # Always retry, because a renewed certificate does not change the token's fingerprint.
     with suppress(credentials.NoFreshTokenError):
         await api.renew_credentials(token)
     # Retry only once, because some plugins return a different token every time, even if the server rejects them all.
-    return reply if api.token_fingerprint() == token else await send()
+    return reply if api.token_fingerprint() == token else await attempt()
 
 
 async def _read(response: Any, what: str) -> bytes | None:
+    if _has_arrived(response.content):  # As usual, the body has come with the headers, so nothing can fail.
+        whole: bytes = response.content.read_nowait()
+        response.release()
+        return whole
     content = bytearray()
     try:
         with disconnects.reported(response):
@@ -135,3 +148,10 @@ async def _read(response: Any, what: str) -> bytes | None:
         return bytes(content[: api_errors.ERROR_BYTES]) if isinstance(error, AnswerTooLargeError) else None
     response.release()
     return bytes(content)
+
+
+def _has_arrived(body: object) -> bool:
+    """Return whether a body is complete, intact and within the limit. A test double's body may only have `read`."""
+    if type(body) is not aiohttp.StreamReader:
+        return False
+    return body.is_eof() and body.exception() is None and body.total_bytes <= RESPONSE_BYTES

@@ -1,12 +1,14 @@
 """The small client of `open_sender`. `test_login.py` and `tests/security` run their tests against it too."""
 
 import asyncio
+import json
 import os
 import pickle
 import subprocess
 import sys
 from collections import namedtuple
 from contextlib import AsyncExitStack
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import aiohttp
 import pytest
@@ -197,3 +199,42 @@ async def test_refused_connection_is_retried_if_aiohttp_has_no_proxy_auth(monkey
             pods = factory.informer(PODS)
             await factory.wait_for_sync(timeout=60)
             assert (errors, pods.health.synced) == ([], True)
+
+
+AWKWARD = ["a/b", "../b", "a/../..", "a?b=c", "100%", "%2F", "%2e%2e", "a+b c", "a;b=c&d#e", "é", ".a", "a..b", "a:b~_"]
+PREFIXES = ["", "/", "/k8s/clusters/c-1", "/a%2Fb/é/", "/a/../b;c"]
+
+
+@pytest.mark.parametrize("prefix", PREFIXES)
+async def test_awkward_names_and_parameters_reach_the_server_unchanged(server, path, prefix):
+    """When a name, a selector or a continue token has a reserved character, the server should decode the same value,
+    and get the same path as from kubernetes-asyncio, also if its URL has a path.
+    """
+    write(path, server.url + prefix)
+    async with connect(path) as theirs, open_sender(path) as ours:
+        for text in AWKWARD:
+            query = {"labelSelector": text, "fieldSelector": f"metadata.name={text}", "continue": text, "empty": ""}
+            expected, found = [
+                urlsplit(json.loads(await request(api, "GET", PODS.path("shop", text), query=query, timeout=5))["url"])
+                for api in (theirs, ours)
+            ]
+            assert found.path == expected.path
+            assert unquote(found.path.rpartition("/pods/")[2]) == text
+            assert dict(parse_qsl(found.query, keep_blank_values=True)) == query
+            assert ";" not in found.query  # Go drops a parameter that has one.
+
+
+@pytest.mark.parametrize("unusual", ["/api/v1/../v2", "/api/./v1", "/api/é b", "/api/", "/api?a=b"])
+async def test_path_that_is_not_encoded_is_normalized(server, path, unusual):
+    """When a path has a dot segment or an unencoded character, it should be sent as kubernetes-asyncio sends it."""
+    write(path, f"{server.url}/prefix")
+    async with connect(path) as theirs, open_sender(path) as ours:
+        assert await request(ours, "GET", unusual, timeout=5) == await request(theirs, "GET", unusual, timeout=5)
+
+
+async def test_lone_surrogate_is_not_dropped_from_a_selector(server, path):
+    """When a selector has an undecodable byte, the request should fail instead of selecting other objects."""
+    async with open_sender(write(path, server.url)) as ours:
+        with pytest.raises(UnicodeEncodeError):
+            await request(ours, "GET", PODS.path(), query={"fieldSelector": "spec.nodeName=\udc80"}, timeout=5)
+    assert server.headers == []
