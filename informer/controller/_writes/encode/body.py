@@ -89,6 +89,8 @@ def reject_read_classes(reconcile: ReconcileWriter, resource: Resource, value: A
 
 def reject_json_patch(patch: object) -> None:
     """Raise TypeError if the operations of a JSON Patch are given in place of a merge patch."""
+    if isinstance(patch, dict):
+        return
     is_operations = isinstance(patch, list | tuple) and any(isinstance(item, Mapping) for item in patch)
     is_their_text = isinstance(patch, str) and patch.lstrip().startswith("[")
     if is_operations or is_their_text:

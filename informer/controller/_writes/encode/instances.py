@@ -183,6 +183,7 @@ class InstanceWriter:
         controller_has_model = bool(self.reconciled and self.reconciled.reader)
         return JsonEncoder(
             self.writer.api,
+            self._budget,
             self.whole_object,
             self._is_in_model,
             self._is_read_back,

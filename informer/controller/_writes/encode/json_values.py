@@ -19,6 +19,7 @@ import msgspec
 
 from informer._client.http.transport import Transport
 from informer._core.problems import Path, path_text
+from informer._core.work_budget import WorkBudget
 from informer._models import work
 from informer._models.classes import camel, empty_defaults, is_generated
 from informer._models.duration import Duration
@@ -62,6 +63,7 @@ class JsonEncoder:
 
     Attributes:
         api: The Kubernetes client, whose serializer is the last resort for values of unknown types.
+        budget: The budget of the write. It is also in `work.budget`, which takes longer to reach.
         whole_object: The body is for an apply or a create, and not for a merge patch. None then omits an attribute
             instead of removing the field, and UTC is written as `Z`. Objects in clusters were written by these rules,
             so changing them would cause rollouts.
@@ -79,6 +81,7 @@ class JsonEncoder:
     """
 
     api: Transport
+    budget: WorkBudget
     whole_object: bool
     is_in_model: Callable[[type], bool]
     is_read_back: Callable[[type], bool]
@@ -100,17 +103,19 @@ class JsonEncoder:
             return value
         # Plain JSON takes one stack frame for each level, so that it can be as deep as any valid object.
         if type(value) is dict or type(value) is EncodedDict:
-            _spend_on_entries(value, path)
+            self.budget.spend(_steps_for_entries(value, path))
             fields = {}
             for key, field in value.items():
                 name = key if type(key) is str and key.isascii() else self._key(key, path)
-                fields[name] = self.encode(field, (*path, name))
+                is_plain = type(field) in PLAIN_SCALARS and (type(field) is not str or field.isascii())
+                fields[name] = field if is_plain else self.encode(field, (*path, name))
             return EncodedDict(value, fields) if self.tracks_dicts else fields
         if type(value) is list:
-            _spend_on_entries(value, path)
+            self.budget.spend(_steps_for_entries(value, path))
             items = []
             for index, item in enumerate(value):
-                items.append(self.encode(item, (*path, index)))
+                is_plain = type(item) in PLAIN_SCALARS and (type(item) is not str or item.isascii())
+                items.append(item if is_plain else self.encode(item, (*path, index)))
             return items
         return self._encode_other(value, path)
 
@@ -127,8 +132,7 @@ class JsonEncoder:
             case float():
                 return float(value) if math.isfinite(value) else self._reject(path, _NOT_FINITE)
             case EncodedInstance():
-                work.spend(130 + 10 * len(value))
-                _spend_on_entries(value, path)
+                work.spend(130 + 10 * len(value) + _steps_for_entries(value, path))
                 self.classes.add(type(value.instance))
                 value.update({key: self.encode(field, (*path, key)) for key, field in value.items()})
                 return value
@@ -294,9 +298,9 @@ class JsonEncoder:
             raise _type_error(path, mistake)
 
 
-def _spend_on_entries(value: Sized, path: Path) -> None:
-    """Pay for the entries of a map or a list, each of which gets a copy of the path."""
-    work.spend(20 + len(value) * (60 + len(path)) // 30)
+def _steps_for_entries(value: Sized, path: Path) -> int:
+    """Return the work for the entries of a map or a list, each of which may get a copy of the path."""
+    return 20 + len(value) * (60 + len(path)) // 30
 
 
 def _client_object(value: Any) -> EncodedInstance:
