@@ -3,6 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any
 
 from informer._core.errors import ApiError
@@ -29,7 +30,7 @@ class Calls:
         self._is_closed = False
         self._observed = observed
         self._history = history
-        self._locks: defaultdict[ObjectId, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._last_calls: dict[ObjectId, asyncio.Future[Any]] = {}  # only those that have not finished
         self._conflict_times: defaultdict[ObjectId, list[float]] = defaultdict(list)
 
     async def run[T](
@@ -46,16 +47,19 @@ class Calls:
                 " use an asyncio.TaskGroup, which cancels the other tasks if one fails"
             )
         has_caller = True
+        identity = object_id(resource, key)
         task = QuietTask(
-            self._run_in_order(resource, key, call, undo),
+            self._run_after(self._last_calls.get(identity), resource, key, call, undo),
             is_bug=lambda error: not has_caller and is_bug(error),  # Nothing else would report it.
             sensitive=resource.sensitive,
         )
         self.in_flight.add(task)
-        task.add_done_callback(self._on_done)
+        self._last_calls[identity] = task
+        finished = asyncio.get_running_loop().create_future()
+        task.add_done_callback(partial(self._on_done, identity, finished))
         try:
             # After a cancellation, `asyncio.shield` would log the call's error with its variables.
-            await asyncio.wait([task])
+            await finished
         finally:
             has_caller = False
         return task.result()
@@ -78,25 +82,35 @@ class Calls:
         for task in self.in_flight:
             task.cancel()
 
-    def _on_done(self, task: asyncio.Future[Any]) -> None:
+    def _on_done(self, identity: ObjectId, finished: asyncio.Future[None], task: asyncio.Future[Any]) -> None:
         self.in_flight.discard(task)
+        if self._last_calls.get(identity) is task:
+            del self._last_calls[identity]
+        if not finished.cancelled():
+            finished.set_result(None)
         if not task.cancelled():
             task.exception()  # a cancelled reconcile never retrieves the exception, and asyncio would log that
 
-    async def _run_in_order[T](
-        self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], undo: _Undo | None
+    async def _run_after[T](
+        self,
+        previous: asyncio.Future[Any] | None,
+        resource: Resource,
+        key: str,
+        call: Callable[[], Awaitable[T]],
+        undo: _Undo | None,
     ) -> T:
-        """Wait for earlier calls to the same object, so that the last call wins. The time limit includes this wait."""
+        """Wait for the previous call to the object, so that the last call wins. The time limit includes this wait."""
         deadline = asyncio.get_running_loop().time() + timeouts.ONE_OBJECT
         # The conflicts of the calls that this one waits for use up its time too.
         earlier_conflicts = len(self._conflict_times.get(object_id(resource, key), ()))
-        async with self._locks[object_id(resource, key)]:
-            try:
-                return await self._run_until(deadline, resource, key, call, earlier_conflicts)
-            except Exception:
-                if undo:
-                    await undo()
-                raise
+        if previous is not None:
+            await asyncio.wait([previous])
+        try:
+            return await self._run_until(deadline, resource, key, call, earlier_conflicts)
+        except Exception:
+            if undo:
+                await undo()
+            raise
 
     async def _run_until[T](
         self, deadline: float, resource: Resource, key: str, call: Callable[[], Awaitable[T]], earlier_conflicts: int

@@ -59,7 +59,7 @@ def merge_conditions(
         if old.get("status") == status and "lastTransitionTime" in old:
             transition_time = old["lastTransitionTime"]
         else:
-            transition_time = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+            transition_time = datetime.now(UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
         merged[condition.type] = {
             "type": condition.type,
             "status": status,
@@ -71,7 +71,7 @@ def merge_conditions(
             merged[condition.type]["observedGeneration"] = generation
         # For a built-in kind, the server adds nulls such as a Node's `lastHeartbeatTime`, and omits an empty message.
         # Keep its form of an unchanged condition, or the patch would never be recognized as a no-op.
-        if _without_empty_fields(old) == _without_empty_fields(merged[condition.type]):
+        if old and _without_empty_fields(old) == _without_empty_fields(merged[condition.type]):
             merged[condition.type] = old
     return list(merged.values())
 

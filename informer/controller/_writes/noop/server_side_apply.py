@@ -7,7 +7,7 @@ There are two independent proofs:
 - `matches_body` compares our fields with the body itself. This works after a restart, but not for normalized values.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from informer._codec.json_equality import canonical_json, same_json
@@ -24,13 +24,14 @@ def fingerprint(obj: KubeObject, manager: str) -> Fingerprint | None:
     object or from another shard. The set of owned fields would not show that.
     """
     tree = obj.to_dict()
-    if not entries(tree):
+    all_entries = entries(tree)
+    if not all_entries:
         return None
     owned = applied_fields(tree).get(manager)
-    all_fields = [entry.get("fieldsV1") or {} for entry in entries(tree)]
+    others = [fields for entry in all_entries if (fields := entry.get("fieldsV1")) and fields is not owned]
     values = []
     map_hashes = []
-    for path, value, others_own_children in _leaves(owned, all_fields, tree, "") if owned else ():
+    for path, value, others_own_children in _leaves(owned, others, tree) if owned else ():
         is_map = value is None or isinstance(value, dict)
         values.append((path, None if is_map else value))
         # A map that is a leaf is either atomic, like a selector, or was applied empty. Its content matters only in the
@@ -49,25 +50,29 @@ def is_unchanged(obj: KubeObject, manager: str, since: Fingerprint | None) -> bo
     return now is not None and set(now) <= set(since)
 
 
-def _leaves(owned: Mapping[str, Any], all_fields: list[Any], value: Any, path: str) -> Iterator[tuple[str, Any, bool]]:
-    """Yield the path and value of each leaf in a manager's `fieldsV1`, and whether any manager owns a field below it.
+def _leaves(owned: Mapping[str, Any], others: list[Any], tree: Any) -> list[tuple[str, Any, bool]]:
+    """Return the path and value of each leaf in a manager's `fieldsV1`, and whether another owns a field below it.
 
-    `owned` is the manager's subtree of `fieldsV1` at this path, and `all_fields` has that subtree for every manager.
+    `others` has the `fieldsV1` of the other entries.
     """
-    if not owned:
-        yield path, value, any(all_fields)
-        return
-    if isinstance(value, list):
-        index = ListIndex(value)
-        steps = [step for step, _ in index.items_in(owned)]
-        yield path, len(steps), False  # a step may select several items, but its subtree is visited only once
-        children = [(step, index.first(step)) for step in dict.fromkeys(steps)]
-    else:
-        fields = value if isinstance(value, dict) else {}
-        children = [(step, fields.get(step[2:]) if step.startswith("f:") else None) for step in sorted(owned)]
-    for step, child in children:
-        below = [one[step] for one in all_fields if step in one]
-        yield from _leaves(owned[step], below, child, f"{path}/{step}")
+    leaves = []
+    pending = [("", owned, others, tree)]
+    for path, steps, theirs, value in pending:  # the list grows meanwhile
+        if isinstance(value, list):
+            index = ListIndex(value)
+            found = [step for step, _ in index.items_in(steps)]
+            leaves.append((path, len(found), False))  # a step may select several items, but is visited only once
+            children = [(step, index.first(step)) for step in dict.fromkeys(found)]
+        else:
+            fields = value if isinstance(value, dict) else {}
+            children = [(step, fields.get(step[2:]) if step[:2] == "f:" else None) for step in sorted(steps)]
+        for step, child in children:
+            below = theirs and [one[step] for one in theirs if step in one]
+            if steps[step]:
+                pending.append((f"{path}/{step}", steps[step], below, child))
+            else:
+                leaves.append((f"{path}/{step}", child, any(below)))
+    return leaves
 
 
 def matches_body(obj: KubeObject, manager: str, api_version: str, body: Mapping[str, Any]) -> bool:

@@ -20,6 +20,7 @@ from informer._core.resource import Resource
 from informer.controller._failures import DeletedError
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
+from informer.controller._writes.send.kinds import stated_kind
 
 type Reference = Mapping[str, Any]
 """One item of `metadata.ownerReferences`."""
@@ -72,7 +73,7 @@ async def controller_reference(reconcile: ReconcileWriter) -> Reference:
     resource = reconcile.reconciled.resource
     obj = reconcile.reconciled.object
     # Prefer the kind that the server sent, because the caller may have misspelled the kind in the `Resource`.
-    kind = obj.get("kind") if isinstance(obj, KubeObject) and not is_partial(obj) else ""
+    kind = stated_kind(obj) if isinstance(obj, KubeObject) and not is_partial(obj) else ""
     return {
         "apiVersion": resource.api_version,
         "kind": kind or await reconcile.writer.kind_of(resource),
@@ -237,6 +238,8 @@ def _reject_known_foreign_owner(
 
     A reference has no namespace, so the lookup alone would report such an owner as deleted and hide the mistake.
     """
+    if key.rpartition("/")[0] == reconcile.namespace:
+        return
     uid = reference["uid"]
     nearby_key = make_key(reconcile.namespace, reference["name"])
     for candidate in (reconcile.object, reconcile.observed.newest(owner_resource, nearby_key)):

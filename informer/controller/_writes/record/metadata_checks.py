@@ -76,8 +76,9 @@ class MetadataChecks:
 
 
 def _labels_and_annotations(obj: KubeObject) -> dict[Path, object]:
-    metadata = obj["metadata"]
-    return {(*path, name): value for path in REQUEST_PATHS for name, value in (metadata.get(path[-1]) or {}).items()}
+    metadata = obj.metadata  # `obj["metadata"]` would decode all of `managedFields`
+    maps = zip(REQUEST_PATHS, (metadata.labels, metadata.annotations), strict=True)
+    return {(*path, name): value for path, values in maps for name, value in values.items()}
 
 
 def _differences(one: Mapping[Path, object], other: Mapping[Path, object]) -> set[Path]:

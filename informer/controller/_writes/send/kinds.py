@@ -1,11 +1,21 @@
 """Map between resources and kinds, using API discovery."""
 
+import re
+
 from informer._client.discovery import Discovery
 from informer._client.http.transport import Transport
 from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, not_served
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource, built_in_kind
+
+_KIND_AT_START = re.compile(rb'\{(?:"apiVersion":"[\w./-]++",)?"kind":"(\w++)"')
+
+
+def stated_kind(obj: KubeObject) -> object:
+    """Return an object's `kind`, or None. The API server usually writes it first, so the rest need not be scanned."""
+    found = _KIND_AT_START.match(obj.raw)
+    return found[1].decode() if found else obj.get("kind")
 
 
 class KindLookup:
@@ -47,7 +57,7 @@ class KindLookup:
         A skipped write returns such an item from a cache, and callers build owner references from the result. This
         does not use discovery, because a write that is skipped must not fail on a request that it does not need.
         """
-        if obj.get("kind"):
+        if stated_kind(obj):
             return obj
         kind = resource.kind or self._kinds.get(resource) or built_in_kind(resource)
         if not kind:

@@ -84,5 +84,7 @@ def patch_verb(subresource: str) -> str:
 
 def _yaml_safe_json(body: Mapping[str, Any]) -> bytes:
     """Return JSON whose strings have the same values if it is parsed as YAML."""
-    text = canonical_json(body).decode()
-    return _NEEDS_YAML_ESCAPE.sub(lambda match: f"\\u{ord(match[0]):04x}", text).encode()
+    encoded = canonical_json(body)
+    if encoded.isascii() and b"\x7f" not in encoded:
+        return encoded
+    return _NEEDS_YAML_ESCAPE.sub(lambda match: f"\\u{ord(match[0]):04x}", encoded.decode()).encode()

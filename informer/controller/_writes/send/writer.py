@@ -106,10 +106,12 @@ class Writer:
     def informers_of(self, resource: Resource) -> list[SharedInformer[Any]]:
         """Return the informers that watch a resource."""
         plural = resource.plural  # comparing this first is much cheaper than comparing whole resources
+        # `one.resource` would ask each wrapper of the source, although a factory's sources never change their answer.
         return [
             one
             for one in self.informers()
-            if (watched := one.resource) is resource or (watched.plural == plural and watched == resource)
+            if (watched := runtime_of(one).misses.resource) is resource
+            or (watched.plural == plural and watched == resource)
         ]
 
     def cached(self, resource: Resource, key: str) -> KubeObject | None:

@@ -77,7 +77,10 @@ class ObservedState:
             return False  # it is a response of the server
         if isinstance(state, ModelledObject):
             return False
-        return any(runtime_of(informer).decode is not None for informer in self._writer.informers_of(resource))
+        for informer in self._writer.informers():
+            if runtime_of(informer).decode is not None and informer.resource == resource:
+                return True
+        return False
 
     def may_lack_managed_fields(self, resource: Resource, state: KubeObject) -> bool:
         """Return whether an informer may have removed `managedFields` from a state."""

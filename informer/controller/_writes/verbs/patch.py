@@ -176,7 +176,7 @@ class MergePatch(Verb):
     def _is_noop(self, state: KubeObject, patch: Mapping[str, Any]) -> bool:
         if state.uid != self._uid or not self._shows_patched_fields(state, patch):
             return False
-        return merge_patch.is_noop(state.to_dict(), patch) or self._was_futile(state, patch)
+        return merge_patch.is_noop(_patched_part(state, patch), patch) or self._was_futile(state, patch)
 
     def _was_futile(self, state: KubeObject, patch: Mapping[str, Any]) -> bool:
         """Return whether this patch has recently failed to change these same values (see `history_record`).
@@ -421,6 +421,16 @@ class ScalePatch(MergePatch):
 
 def _sets_only_replicas(patch: Mapping[str, Any]) -> bool:
     return patch.keys() == {"spec"} and isinstance(patch["spec"], dict) and patch["spec"].keys() == {"replicas"}
+
+
+def _patched_part(obj: KubeObject, patch: Mapping[str, Any]) -> dict[str, Any]:
+    """Decode at least the top-level fields that a patch mentions. Most patches have only one, such as `status`."""
+    if len(patch) != 1:
+        return obj.to_dict()
+    try:
+        return {name: obj[name] for name in patch}
+    except KeyError:
+        return {}
 
 
 def targeted_values(obj: KubeObject, patch: Mapping[str, Any]) -> int:

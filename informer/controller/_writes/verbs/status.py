@@ -8,7 +8,6 @@ after a conflict.
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from informer._codec.json_equality import canonical_json
 from informer._core.errors import ApiError, is_gone, is_unknown_path, not_served
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
@@ -78,6 +77,7 @@ class StatusPatch(ReadingStatusPatch):
         generation: int | None = None,
     ) -> None:
         super().__init__(reconcile, resource, key, patch)  # `choose_base` adds the conditions to the digest
+        self._body_digest = self.digest
         self._conditions = conditions
         self._replace = replace
         if conditions:  # they are sent in place of the patch's own list
@@ -96,7 +96,7 @@ class StatusPatch(ReadingStatusPatch):
             base = await self._read()  # `decode` may have left out a part of the status
         if self._generation is None:
             self._generation = self._generation_read(base.uid) if self._conditions else 0
-        self.digest = hash((canonical_json(self.body), self._generation, *self._conditions))
+        self.digest = hash((self._body_digest, self._generation, *self._conditions))
         return base
 
     def _generation_read(self, uid: str) -> int:
@@ -110,7 +110,8 @@ class StatusPatch(ReadingStatusPatch):
         """Compute the patch from the stored status, as this attempt knows it."""
         assert attempt.base
         super().plan(attempt)
-        stored = attempt.base.to_dict().get("status")
+        content = attempt.base if isinstance(attempt.base, KubeObject) else attempt.base.to_dict()
+        stored = content.get("status")
         if not isinstance(stored, dict):
             stored = {}
         status = dict(attempt.intended["status"])
