@@ -54,19 +54,19 @@ def by_the_manual(model: Any) -> dict[str, Any]:
     return converted
 
 
-async def installed(cluster: Cluster) -> tuple[Resource, str]:
+async def installed(cluster: Cluster, schema: dict[str, Any]) -> tuple[Resource, str]:
     namespace = await cluster.namespace()
     resource = Resource(f"{namespace}.kube-informer.test", "v1", "widgets", kind="Widget")
     definition = crd({}, name=f"widgets.{resource.group}")
     del definition["spec"]["names"]["shortNames"]
-    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"] = by_the_manual(Widget)
+    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"] = schema
     await cluster.install(definition, resource)
     return resource, namespace
 
 
 async def test_server_keeps_every_valid_value(cluster: Cluster) -> None:
     """When a CRD is made from a class with the library's types and arbitrary JSON, it should store values unchanged."""
-    resource, namespace = await installed(cluster)
+    resource, namespace = await installed(cluster, by_the_manual(Widget))
     owner = {"apiVersion": "v1", "kind": "Pod", "name": "a", "uid": "u", "controller": True}
     spec = {
         "selector": {"matchLabels": {"app": "web"}},
@@ -87,7 +87,16 @@ async def test_server_keeps_every_valid_value(cluster: Cluster) -> None:
 
 async def test_invalid_selector_is_not_pruned_into_a_wider_one(cluster: Cluster) -> None:
     """When a selector is invalid, such as the plain map `{app: web}`, the server should keep it for the model to reject."""
-    resource, namespace = await installed(cluster)
+    resource, namespace = await installed(cluster, by_the_manual(Widget))
     spec = {"selectors": {"all": [selector for selector, _ in INVALID if isinstance(selector, dict)]}}
     stored = await cluster.create(resource, {"metadata": {"name": "a", "namespace": namespace}, "spec": spec})
     assert stored["spec"]["selectors"] == spec["selectors"]
+
+
+async def test_schemas_of_the_librarys_types_need_no_change(cluster: Cluster) -> None:
+    """When pydantic's schemas of a selector and of metadata go into a CRD as they are, the server should keep the labels."""
+    model = pydantic.create_model("Spec", selector=(LabelSelector, ...), metadata=(Metadata, ...))
+    resource = await cluster.widgets(schema=model.model_json_schema())
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "metadata": {"labels": {"app": "web"}}}
+    metadata = {"name": "a", "namespace": await cluster.namespace()}
+    assert (await cluster.create(resource, {"metadata": metadata, "spec": spec}))["spec"] == spec
