@@ -15,6 +15,7 @@ _MAX_KEYS_FOR_MSGSPEC = 300
 
 Up to this many keys in one map, even that is faster than sorting them in Python.
 """
+_SCALARS = frozenset({str, int, float, bool, type(None)})
 
 
 def canonical_json(value: Any) -> bytes:
@@ -28,13 +29,14 @@ def canonical_json(value: Any) -> bytes:
 def _has_large_map(value: Any) -> bool:
     pending = [value]
     for one in pending:  # the list grows meanwhile, so that no depth needs recursion
-        if type(one) is str:  # the most common case
+        kind = type(one)  # an `isinstance` that fails takes several times as long as these tests
+        if kind in _SCALARS:
             continue
-        if isinstance(one, dict):
+        if kind is not list and isinstance(one, dict):
             if len(one) > _MAX_KEYS_FOR_MSGSPEC:
                 return True
             pending += one.values()
-        elif isinstance(one, (list, tuple)):
+        elif kind is list or isinstance(one, (list, tuple)):
             pending += one
     return False
 
@@ -45,7 +47,11 @@ def same_json(one: Any, other: Any) -> bool:
         return False
     if one is other or isinstance(one, str):  # the most common cases need no encoding
         return True
-    return msgspec.json.encode(one) == msgspec.json.encode(other) or canonical_json(one) == canonical_json(other)
+    unsorted_other = msgspec.json.encode(other)
+    if msgspec.json.encode(one) == unsorted_other:
+        return True
+    canonical = canonical_json(one)
+    return canonical == unsorted_other or canonical == canonical_json(other)  # a stored custom resource is sorted
 
 
 def json_equal(one: Any, other: Any) -> bool:
