@@ -120,7 +120,9 @@ class SchemaCheck:
         """Yield the schema violations that the API server would report if the object and its status were written now.
 
         The object's `apiVersion`, `kind` and `metadata`, Kubernetes' own rules for embedded metadata, and the constraints
-        in `unjudged` are not checked. If the CRD lacks the object's version, that is the only problem reported.
+        in `unjudged` are not checked. If the CRD lacks the object's version, that is the only problem reported. A value
+        passes if the server may have stored it: `5` under `multipleOf: 0.01`, because it may have been sent as `5.0`, and a
+        `format: mac` without separators, which Kubernetes 1.36 accepts.
         """
         value = obj.to_dict()
         version = self._version_of(value)

@@ -25,6 +25,7 @@ class Spec(pydantic.BaseModel):
     timeout: Duration | None = None
     values: dict[str, Any] = pydantic.Field(default_factory=dict)
     anything: pydantic.JsonValue = None
+    by_name: dict[str, pydantic.JsonValue] = pydantic.Field(default_factory=dict)
 
 
 class Widget(pydantic.BaseModel):
@@ -45,6 +46,8 @@ def by_the_manual(model: Any) -> dict[str, Any]:
         if schema.get("additionalProperties") is True or "type" not in schema:
             result.pop("additionalProperties", None)
             result["x-kubernetes-preserve-unknown-fields"] = True
+        if "type" not in schema:
+            result["nullable"] = True
         if "properties" in result:
             result["properties"] = {name: convert(one) for name, one in result["properties"].items()}
         return result | {word: convert(result[word]) for word in ("items", "additionalProperties") if word in result}
@@ -76,6 +79,7 @@ async def test_server_keeps_every_valid_value(cluster: Cluster) -> None:
         "timeout": "1h30m",
         "values": {"image": {"tags": [{"name": "a"}]}},
         "anything": [{"a": {"b": 1}}],
+        "by_name": {"unset": None, "set": {"a": None}},
     }
     await cluster.create(resource, {"metadata": {"name": "a", "namespace": namespace}, "spec": spec})
     assert (await cluster.get(resource, "a", namespace=namespace))["spec"] == spec
