@@ -287,12 +287,18 @@ class LeaderElector:
 
         async def attempt() -> None:
             extensions = lease.own_records.extensions
+            started = lease.clock()
             try:
                 sent_at = await lease.acquire()
             except Exception as error:  # noqa: BLE001 - only the deadline ends the attempts
-                # If the thread has written meanwhile, a conflict or a timeout says nothing about the server.
                 if extensions == lease.own_records.extensions:
                     report(str(error))
+                    return
+                # The thread has written meanwhile, so the error says nothing about the server. And a busy loop that
+                # only keeps losing the race with the thread must not be given up as blocked.
+                is_conflict = isinstance(error, ApiError) and error.status == 409
+                if is_conflict and lease.clock() - started < self._renew_deadline / 2:
+                    leadership.renewals += 1
             else:
                 if not result.done():
                     result.set_result(sent_at)

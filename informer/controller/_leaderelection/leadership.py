@@ -81,7 +81,7 @@ class ElectedLeadership:
         timeout: The timeout that surrounds the block and cancels it.
         last_error: The reason why the last renewal failed.
         keeps_lease: Whether the Lease is left to expire instead of being released.
-        renewals: The number of renewals by the event loop.
+        renewals: How often the event loop has renewed the Lease, or would have done so in time but for the thread.
         blocked: Measures the delays of the event loop.
         thread_calls: The calls of `asyncio.to_thread` that have begun in this term.
         ended: Set once the block has exited.

@@ -260,7 +260,7 @@ async def test_backlog_may_last_longer_than_the_limit(server, api, fatal):
 
 @in_real_time
 @pytest.mark.usefixtures("little_patience")
-@pytest.mark.parametrize("seconds", [0.02, 0.2])
+@pytest.mark.parametrize("seconds", [0.02, 0.2, 0.3])
 async def test_task_that_yields_often_is_not_limited(api, fatal, seconds):
     """When one task computes for longer than the limit, but yields often enough for the loop to renew the Lease, the
     leader should keep it.
