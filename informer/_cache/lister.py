@@ -208,7 +208,7 @@ class Lister[T]:
             item = state.items.get(key)
             if item is not None:
                 if (reads := current_reads.get()) is not None:
-                    reads.add(self._resource, key, item.object)
+                    reads.add_item(self._resource, item)
                 return item.object
             quarantined = state.quarantined.get(key)
             if quarantined is not None:
@@ -255,7 +255,7 @@ class Lister[T]:
             moves = state.moves
             if (item := state.items.get(key)) is not None:
                 if (reads := current_reads.get()) is not None:
-                    reads.add(self._resource, key, item.object)
+                    reads.add_item(self._resource, item)
                 return item.object
             if (quarantined := state.quarantined.get(key)) is not None:
                 if quarantined.last_good is None or is_known_bad(quarantined.withheld.entry.problems):

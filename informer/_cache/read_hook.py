@@ -28,7 +28,7 @@ class QuarantineSnapshot:
 class ReadHook(Protocol):
     """Receives the reads of listers, possibly in several threads. It may keep an argument without copying it."""
 
-    def add(self, resource: Resource, key: str, obj: object) -> None:
+    def add_item(self, resource: Resource, item: Item[Any]) -> None:
         """Record an object that was read by name."""
 
     def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:

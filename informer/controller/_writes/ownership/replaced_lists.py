@@ -9,12 +9,16 @@ docs/writes.md#lists-in-patches states the rule.
    may select another item (`_may_miss`).
 
 Items are compared by value, so a changed item counts as one removal and one addition.
+
+The content of an `OpaqueRead` is unknown. The nearest whole state that is not newer stands in for it. If there is none,
+another client may have changed anything since.
 """
 
 from collections import Counter
 from collections.abc import Sequence
 from typing import NoReturn
 
+from informer._codec.json_equality import same_json
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._core.problems import Path, path_text
@@ -24,19 +28,63 @@ from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.ownership.list_changes import ListChange, changes_between
 from informer.controller._writes.ownership.replaced_fields import Replaced, is_scalar, value_at
 from informer.controller._writes.reconcile_writer import ReconcileWriter
+from informer.controller._writes.states.opaque_reads import OpaqueRead
 from informer.controller._writes.states.own_changes import OwnChange
 from informer.controller._writes.states.reads import Read
+
+
+_UNKNOWN = b"{}"
+"""The content of an opaque read for which no state stands in. Every stored item then counts as another client's."""
 
 
 class ListConflictError(ApiError):
     """A patch may undo another client's change to a list. Sending the same patch again cannot help."""
 
 
+async def fetch_opaque_state(reconcile: ReconcileWriter, resource: Resource, key: str) -> None:
+    """Fetch the state behind an opaque read before our first write replaces it, since a patch of a list may need it."""
+    if all(read.state for read in _opaque_reads(reconcile, resource, key)):
+        return
+    seen = reconcile.observed.last_seen(resource, key)
+    if seen is None or not reconcile.observed.is_whole(resource, seen):
+        await reconcile.read(resource, key)
+
+
+def _opaque_reads(reconcile: ReconcileWriter, resource: Resource, key: str) -> list[OpaqueRead]:
+    """Return the opaque reads of an object, after showing them the whole states that the reconcile knows."""
+    observed = reconcile.observed
+    reads = reconcile.reads.opaque(resource, key) if observed.has_decode(resource) else []
+    if not reads:
+        return []
+    seen = [observed.last_seen(resource, key), *(read.state for read in reconcile.reads.states(resource, key))]
+    states = [state for state in seen if isinstance(state, KubeObject) and observed.is_whole(resource, state)]
+    for write in reconcile.own_changes.of(resource, key):
+        if write.before and write.is_before_whole:
+            states.append(write.before)
+        if write.request.subresource != "scale":
+            states.append(write.after)
+    for read in reads:
+        read.learn_from(states)
+    return reads
+
+
+def _reads(reconcile: ReconcileWriter, resource: Resource, key: str) -> list[Read]:
+    """Return the reads of an object, with a state that stands in for each opaque one."""
+    reads = reconcile.reads.states(resource, key)
+    namespace, _, name = key.rpartition("/")
+    for read in _opaque_reads(reconcile, resource, key):
+        state = read.state or KubeObject(_UNKNOWN, name, namespace, read.uid, read.resource_version)
+        reads.append(Read(state, is_result=False, is_opaque=True))
+    return reads
+
+
 def is_at_risk(reconcile: ReconcileWriter, resource: Resource, key: str, replaced: Replaced) -> bool:
     """Return whether a patch discards a field that may hold a list, or an item of a list, which the reconcile has read."""
     if not replaced.indexes and not any(replaced.fields_in()):
         return False
-    for read in reconcile.reads.states(resource, key):
+    for read in _reads(reconcile, resource, key):
+        if read.state.raw == _UNKNOWN:
+            return True
         content = read.state.to_dict()
         shown = replaced.shown_in(read.state)
         if not all(is_scalar(value) for _, (_, value) in shown.fields_in(content)):
@@ -50,7 +98,9 @@ def require_nothing_undone(
     reconcile: ReconcileWriter, resource: Resource, stored: KubeObject, replaced: Replaced
 ) -> None:
     """Raise 409 if patching the stored object may undo what another client has changed in a list since a read."""
-    reads = [read for read in reconcile.reads.states(resource, stored.key) if read.state.uid == stored.uid]
+    for opaque in _opaque_reads(reconcile, resource, stored.key):
+        opaque.learn_from([stored])
+    reads = [read for read in _reads(reconcile, resource, stored.key) if read.state.uid == stored.uid]
     if not reads or any(is_older(stored.resource_version, read.state.resource_version) for read in reads):
         return  # a stale precondition will fail, and the next attempt is checked against the live object
     latest = _latest(reads)
@@ -66,6 +116,9 @@ def require_nothing_undone(
         )
 
     for read in reads:
+        if read.state.raw == _UNKNOWN and not is_older(read.state.resource_version, latest.state.resource_version):
+            for path in _changed_lists(stored, replaced):
+                refuse(path, "which the result of decode= does not show")
         shown = replaced.shown_in(read.state)
         writes = reconcile.own_changes.since(resource, read.state)
         indexed = changes_between(read.state, writes, stored, Replaced(dict.fromkeys(shown.indexes)))
@@ -77,10 +130,18 @@ def require_nothing_undone(
                 refuse(path, "and the patch would undo that")
 
 
+def _changed_lists(stored: KubeObject, replaced: Replaced) -> list[Path]:
+    """Return the lists that a patch replaces with other items, or in which it selects an item by its index."""
+    content = stored.to_dict()
+    changed = [path for path, (sent, old) in replaced.lists_in(content) if not same_json(sent or [], old or [])]
+    return changed + [path for path in replaced.indexes if isinstance(value_at(content, path), list)]
+
+
 def _latest(reads: Sequence[Read]) -> Read:
-    """Return the newest read with the object's content. A write's result counts only if the caller has no other."""
+    """Return the newest read with the object's content. Failing that, an opaque read counts, and then a write's result."""
     with_content = [read for read in reads if not is_partial(read.state)] or reads
-    latest, *others = [read for read in with_content if not read.is_result] or with_content[:1]
+    requested = [read for read in with_content if not read.is_result]
+    latest, *others = [read for read in requested if not read.is_opaque] or requested or with_content[:1]
     for read in others:
         if not is_older(read.state.resource_version, latest.state.resource_version):  # a listing is recorded late
             latest = read

@@ -4,6 +4,7 @@ What did the caller know? This decides which changes the caller can have meant.
 
 - A *read* (`reads.py`) is a state that the caller has received: as its argument, or from a lister, `Context.get` or a write.
   `omissions.py` has the quarantined objects that the caller's listings have left out.
+  `opaque_reads.py` has the reads whose content an informer's `decode` hides.
 - A *baseline* (`baseline.py`) is a read plus the fields that this reconcile has written since. It leaves out what other
   clients have changed, so an instance differs from its baseline only where the caller has changed it.
 

@@ -17,6 +17,7 @@ from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item
 from informer.controller._writes.states.omissions import Omissions
+from informer.controller._writes.states.opaque_reads import OpaqueRead
 
 _MAX_STATES = 16
 """Of an object that a reconcile polls, the first state, the latest read and the most recent states are kept."""
@@ -30,10 +31,12 @@ class Read(NamedTuple):
     Attributes:
         state: The object.
         is_result: A write has returned the state, so the caller may never have looked at it.
+        is_opaque: The state stands in for an `OpaqueRead`, which may have shown the caller any part of it, or none.
     """
 
     state: KubeObject
     is_result: bool
+    is_opaque: bool = False
 
 
 class Reads:
@@ -63,9 +66,16 @@ class Reads:
     # ------------------------------------------------------------------ recording
 
     def add(self, resource: Resource, key: str, obj: object, *, is_result: bool = False) -> None:
-        """Record an object that the caller has read by name, or has received as its argument or from a write."""
+        """Record an object that the caller has received as its argument, from `Context.get` or from a write."""
         if self._is_open:
             self._of(resource).add(resource.version, key, obj, is_result=is_result)
+
+    def add_item(self, resource: Resource, item: Item[Any]) -> None:
+        """Record an object that the caller has read from a lister by name."""
+        if self._is_open:
+            reads = self._of(resource)
+            reads.add_pending(resource.version, item.key)
+            reads.add_item(resource.version, item)
 
     def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:
         """Record the objects of a listing. The collection is not copied, so it must not change afterwards."""
@@ -96,6 +106,13 @@ class Reads:
         reads.index()
         return [*reads.states(resource.version, key)]
 
+    def opaque(self, resource: Resource, key: str) -> list[OpaqueRead]:
+        """Return the reads of an object that `states` lacks, because `decode` has returned no `KubeObject`."""
+        reads = self._of(resource)
+        reads.index()
+        reads.add_pending(resource.version, key)
+        return [*reads.opaque.get((resource.version, key), ())]
+
     def all_states(self, resource: Resource) -> list[KubeObject]:
         """Return every state in which the caller has read an object of a resource."""
         reads = self._of(resource)
@@ -116,14 +133,17 @@ class Reads:
 class _ResourceReads:
     """The reads of one resource, in any of its API versions.
 
-    A listing begins in `_unindexed`. `index` moves its entries to `_pending`, and `states` moves one on to `_states`.
+    A listing begins in `_unindexed`. `index` moves its entries to `_pending`, and `add_pending` moves one on to
+    `_states` or `opaque`.
 
     Attributes:
         listed: The entry with which a listing has last returned each key.
+        opaque: The opaque reads, by API version and key.
     """
 
     def __init__(self) -> None:
         self.listed: dict[str, Item[Any] | QuarantinedObject] = {}
+        self.opaque: defaultdict[tuple[str, str], list[OpaqueRead]] = defaultdict(list)
         self._states: defaultdict[tuple[str, str], list[Read]] = defaultdict(list)  # by API version and key
         self._pending: defaultdict[str, dict[str, Item[Any]]] = defaultdict(dict)  # by API version, and then by key
         self._unindexed: list[tuple[str, Collection[Item[Any]]]] = []
@@ -131,7 +151,7 @@ class _ResourceReads:
 
     def add(self, version: str, key: str, obj: object, *, is_result: bool = False) -> None:
         if not isinstance(obj, KubeObject):
-            return  # a quarantined object, or the result of an informer's `decode`
+            return  # a quarantined object
         reads = self.states(version, key)
         if reads and reads[-1].state is obj and (is_result or not reads[-1].is_result):
             return
@@ -140,11 +160,24 @@ class _ResourceReads:
             is_latest_read = not reads[1].is_result and all(read.is_result for read in reads[2:])
             del reads[2 if is_latest_read else 1]
 
-    def states(self, version: str, key: str) -> list[Read]:
-        """Return the list that holds the states of an object, after adding its pending entry to it."""
+    def add_item(self, version: str, item: Item[Any]) -> None:
+        if isinstance(item.object, KubeObject):
+            self.add(version, item.key, item.object)
+            return
+        reads = self.opaque[version, item.key]
+        if not reads or reads[-1].resource_version != item.resource_version:
+            reads.append(OpaqueRead(item.uid, item.resource_version))
+        if len(reads) > _MAX_STATES:
+            del reads[1]
+
+    def add_pending(self, version: str, key: str) -> None:
         entry = self._pending[version].pop(key, None)
         if entry is not None:
-            self.add(version, key, entry.object)
+            self.add_item(version, entry)
+
+    def states(self, version: str, key: str) -> list[Read]:
+        """Return the list that holds the states of an object, after adding its pending entry to it."""
+        self.add_pending(version, key)
         return self._states[version, key]
 
     def all_states(self) -> list[KubeObject]:
@@ -166,6 +199,6 @@ class _ResourceReads:
             pending = self._pending[version]
             for key in pending.keys() & entries.keys():
                 if pending[key] is not entries[key]:
-                    self.add(version, key, pending.pop(key).object)  # the caller has seen both states
+                    self.add_pending(version, key)  # the caller has seen both states
             pending.update(entries)
             self.listed.update(entries)

@@ -209,6 +209,7 @@ class MergePatch(Verb):
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Raise 409 if a list in the patch would undo what another client has changed since the reconcile read it."""
+        await replaced_lists.fetch_opaque_state(self.reconcile, self.resource, self.key)
         discarded = self._replaced(attempt)
         if discarded is None:
             return
@@ -358,6 +359,13 @@ class ObjectPatch(MergePatch):
             if cascade_finalizers:
                 attempt.set_metadata("finalizers", [*given, *cascade_finalizers])
 
+    async def _look_behind_opaque_reads(self) -> None:
+        """Fetch the state that a lister has decoded, before our write replaces it. A later patch of a list needs it."""
+        reads = replaced_lists.opaque_reads(self.reconcile, self.resource, self.key)
+        is_unknown = any(read.state is None for read in reads)
+        if is_unknown and self.reconcile.observed.last_seen(self.resource, self.key) is None:
+            await self.reconcile.read(self.resource, self.key)
+
     def _replaced(self, attempt: Attempt) -> Replaced | None:
         return None if self._exact else super()._replaced(attempt)
 
@@ -410,6 +418,7 @@ class ScalePatch(MergePatch):
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Check nothing, because a Scale has no list."""
+        await replaced_lists.fetch_opaque_state(self.reconcile, self.resource, self.key)
 
     def written_fields(self, attempt: Attempt, result: KubeObject | None) -> Mapping[str, Any] | None:
         """Return the number of replicas, if we know where the object has it."""

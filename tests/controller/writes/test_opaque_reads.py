@@ -1,0 +1,135 @@
+"""A list that is built from a lister whose `decode` returns no `KubeObject` undoes no other client's change."""
+
+import asyncio
+
+import pytest
+
+from informer import ApiError, Resource
+from tests.controller.operating import WEBSITES, once, operating, website
+
+THINGS = Resource("example.test", "v1", "things", kind="Thing")
+
+
+class Thing:
+    """An object with the items `a` and `b`, and an informer that caches only a tuple of them."""
+
+    def __init__(self, server):
+        self.server = server
+        server.add_resource(THINGS)
+        server.create(WEBSITES, website())
+        server.create(THINGS, {"metadata": {"name": "t", "namespace": "shop"}, "spec": {"items": [*"ab"]}})
+
+    def setup(self, manager, _controller):
+        self.lister = manager.factory.informer(THINGS, decode=lambda obj: tuple(obj["spec"]["items"])).lister
+
+    def other_sets(self, **spec):
+        self.server.patch(THINGS, "t", {"spec": spec}, namespace="shop")
+
+    @property
+    def stored(self):
+        return "".join(self.server.get(THINGS, "t", namespace="shop")["spec"]["items"])
+
+
+@pytest.fixture
+def thing(server):
+    return Thing(server)
+
+
+def patch(context, items):
+    return context.patch_object(THINGS, "t", {"spec": {"items": [*items]}})
+
+
+def label(context):
+    return context.patch_object(THINGS, "t", {"metadata": {"labels": {"seen": "yes"}}})
+
+
+def append(context):
+    return context.json_patch(THINGS, "t", [{"op": "add", "path": "/spec/items/-", "value": "x"}])
+
+
+def edit(context):
+    return context.edit(THINGS, "t", lambda obj: obj | {"spec": {"items": ["x"]}})
+
+
+@pytest.mark.parametrize("read", [lambda lister: lister["shop/t"], lambda lister: lister.list()[0]])
+@pytest.mark.parametrize("theirs", ["abc", "a", "", "ba"])
+@pytest.mark.parametrize("label_moment", ["never", "before", "after"])
+async def test_change_since_the_read_is_kept(server, thing, read, theirs, label_moment):
+    """When another client has changed the list since the read, the patch should fail, and the retry should keep both."""
+    attempts = []
+
+    async def reconcile(_, context):
+        items = read(thing.lister)
+        attempts.append(items)
+        if label_moment == "before":
+            await label(context)
+        if len(attempts) == 1:
+            thing.other_sets(items=[*theirs])
+        if label_moment == "after":
+            await label(context)
+        await patch(context, [*items, "m"])
+
+    async with operating(server, reconcile, thing.setup):
+        await asyncio.sleep(5)
+    assert (thing.stored, len(attempts)) == (theirs + "m", 2)
+
+
+async def test_index_from_an_opaque_read_is_checked(server, thing):
+    """When another client has inserted an item since the read, a removal by index should fail with 409."""
+
+    async def act(_, context):
+        index = thing.lister["shop/t"].index("b")
+        thing.other_sets(items=[*"xab"])
+        await context.json_patch(THINGS, "t", [{"op": "remove", "path": f"/spec/items/{index}"}])
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act, thing.setup)
+    assert thing.stored == "xab"
+
+
+@pytest.mark.parametrize("first", [label, append, edit, lambda context: patch(context, "x")])
+@pytest.mark.parametrize("reads_again", [False, True])
+async def test_no_patch_fails_without_another_writer(server, thing, first, reads_again):
+    """When only the reconcile has written since the read, it should be able to change the list and to restore it."""
+
+    async def act(_, context):
+        items = thing.lister["shop/t"]
+        await first(context)
+        if reads_again:
+            await asyncio.sleep(1)
+            thing.lister.list()
+        await patch(context, "m")
+        await patch(context, items)
+
+    await once(server, act, thing.setup)
+    assert thing.stored == "ab"
+
+
+async def test_get_after_an_opaque_read_is_the_latest_read(server, thing):
+    """When a reconcile gets a changed object after listing it, it should be able to add an item, but not to drop theirs."""
+
+    async def act(_, context):
+        thing.lister.list()
+        thing.other_sets(items=[*"abc"])
+        await context.get(THINGS, "t")
+        with pytest.raises(ApiError, match="409"):
+            await patch(context, "abm")
+        await patch(context, "abcm")
+
+    await once(server, act, thing.setup)
+    assert thing.stored == "abcm"
+
+
+async def test_opaque_read_does_not_replace_the_latest_read(server, thing):
+    """When an opaque read follows a `get` and another client's removal, a patch should not restore the changed item."""
+
+    async def act(_, context):
+        await context.get(THINGS, "t")
+        thing.other_sets(items=["a"])
+        await asyncio.sleep(1)
+        thing.lister.list()
+        await patch(context, "aB")
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act, thing.setup)
+    assert thing.stored == "a"
