@@ -412,7 +412,8 @@ class Lister[T]:
             TypeError: `key` is not a string; for example, it is the object itself.
         """
         try:
-            self.get(_require_key(key))
+            with current_reads.set(None):  # the caller sees no content, so this is not a read of the object
+                self.get(_require_key(key))
         except NotFoundError:
             return False
         return True

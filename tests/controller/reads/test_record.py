@@ -50,6 +50,7 @@ def omitted_names(reads):
         (lambda lister: lister.withheld(), False, ["bad"], []),
         (lambda lister: lister.get("shop/good"), True, [], []),
         (lambda lister: lister.last_valid("shop/good"), True, [], []),
+        (lambda lister: "shop/good" in lister, False, [], []),
         (len, False, [], []),
     ],
 )

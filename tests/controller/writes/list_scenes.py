@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import contextvars
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
@@ -179,6 +180,15 @@ async def latest_read_before_many_writes(scene: Scene) -> None:
     await scene.expect_conflict(scene.patch(upgraded(containers_of(latest))))
 
 
+async def existence_check_after_a_removal(scene: Scene) -> None:
+    await scene.other_sets("web", "proxy")
+    outside = contextvars.Context()  # what it reads is not a read of the reconcile
+    while len(containers_of(outside.run(scene.informer.lister.get, scene.obj.key))) == 3:
+        await asyncio.sleep(0.05)
+    assert scene.obj.key in scene.informer.lister
+    await scene.expect_conflict(scene.patch(upgraded(scene.given)))
+
+
 LOSSES = [
     removed_sidecar,
     reordered_list,
@@ -189,6 +199,7 @@ LOSSES = [
     edit_and_patch,
     removal_of_the_item_that_we_have_appended,
     latest_read_before_many_writes,
+    existence_check_after_a_removal,
 ]
 
 
