@@ -75,3 +75,27 @@ async def test_lost_response_counts_as_another_clients_write(server):
         return await context.edit(WEBSITES, "a", lambda site: site | {"spec": {"items": ["old"]}})
 
     assert (await once(server, act))["spec"]["items"] == ["old"]
+
+
+@pytest.mark.parametrize(
+    ("theirs", "target", "guard", "expected"),
+    [
+        ("xab", "items/0", [], None),
+        ("xab", "old", [], None),
+        ("ab", "items/0", [], "ba"),
+        ("abx", "old", [], "ax"),
+        ("xba", "items/0", [{"op": "test", "path": "/spec/items/1", "value": "b"}], "bxa"),
+    ],
+)
+async def test_index_of_a_move_is_checked(server, theirs, target, guard, expected):
+    """When another client has shifted the item that a JSON Patch moves without a `test`, it should fail with 409."""
+    server.create(WEBSITES, website(items=[*"ab"]))
+    move = {"op": "move", "from": "/spec/items/1", "path": f"/spec/{target}"}
+
+    async def act(_, context):
+        server.patch(WEBSITES, "a", {"spec": {"items": [*theirs]}}, namespace="shop")
+        with nullcontext() if expected else pytest.raises(ApiError, match="409"):
+            await context.json_patch(WEBSITES, "a", [*guard, move])
+
+    await once(server, act)
+    assert server.get(WEBSITES, "a", namespace="shop")["spec"]["items"] == [*(expected or theirs)]

@@ -152,10 +152,17 @@ class _JsonPatch(MergePatch):
             if operation["op"] == "test":
                 tested.add(path)
                 around_tested.update(_prefixes(path))
-            elif _overwrites(operation["op"], path) and tested.isdisjoint(_prefixes(path)):
+                continue
+            if operation["op"] == "move":
+                path = steps_of(operation["from"])  # it discards nothing there, but its index may miss as in `remove`
+            elif not _overwrites(operation["op"], path):
+                continue
+            if not tested.isdisjoint(_prefixes(path)):
+                continue
+            if operation["op"] != "move":
                 values[path] = operation.get("value")
-                if path and path[-1].isdecimal() and path not in around_tested:
-                    indexes[path[:-1]] = int(path[-1]) if writes_in[path[:-1]] == 1 else None
+            if path and path[-1].isdecimal() and path not in around_tested:
+                indexes[path[:-1]] = int(path[-1]) if writes_in[path[:-1]] == 1 else None
         return Replaced(values, indexes=indexes)
 
     # ------------------------------------------------------------------ stage 4: send
