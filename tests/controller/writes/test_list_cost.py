@@ -92,3 +92,22 @@ async def test_skipped_status_patches_are_not_kept(server, shape):
 
     size, kept = await once(server, act)
     assert kept < size
+
+
+async def test_earlier_patches_are_not_decoded_again(server):
+    """When a reconcile patches a list 40 times after another client's change, the last patch should decode no more states
+    than the twentieth.
+    """
+    server.create(WEBSITES, website(items=["first"]))
+
+    async def act(_, context):
+        server.patch(WEBSITES, "a", {"spec": {"items": ["first", "theirs"]}}, namespace="shop")
+        counts = []
+        for number in range(40):
+            with mock.patch.object(KubeObject, "to_dict", autospec=True, side_effect=KubeObject.to_dict) as decode:
+                await context.patch({"spec": {"items": [number, "theirs"]}})
+            counts.append(decode.call_count)
+        return counts
+
+    counts = await once(server, act)
+    assert counts[-1] <= counts[19]

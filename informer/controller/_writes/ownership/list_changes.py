@@ -8,7 +8,7 @@ The change from one known state of an object to the next is ours only with proof
 Any other change counts as another client's, even if it is a server default or a write of ours whose response was lost.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from informer._codec.json_equality import canonical_json, same_json
@@ -19,6 +19,9 @@ from informer._core.versions import is_older
 from informer.controller._writes.ownership.replaced_fields import Replaced
 from informer.controller._writes.send.request import Request
 from informer.controller._writes.states.own_changes import OwnChange
+
+type _Step = tuple[KubeObject, Request | None, KubeObject]
+"""Two states of an object, with our request between them, if any."""
 
 
 class ListChange(NamedTuple):
@@ -35,9 +38,9 @@ def changes_between(
 ) -> dict[Path, list[ListChange]]:
     """Return the changes to each replaced list since a read, from the first one that may be another client's."""
     found: dict[Path, list[ListChange]] = {}
-    for earlier, request, later in _steps(read, writes, stored) if replaced.values else ():
-        is_proved = request is not None and request.precondition == earlier.resource_version
-        if earlier.resource_version == later.resource_version or (is_proved and not found):
+    for earlier, request, later in _joined(_steps(read, writes, stored)) if replaced.values else ():
+        is_proved = _is_proved(earlier, request)
+        if is_proved and not found:
             continue
         before = earlier.to_dict()
         after = later.to_dict()
@@ -53,10 +56,25 @@ def changes_between(
     return found
 
 
-def _steps(
-    read: KubeObject, writes: Sequence[OwnChange], stored: KubeObject
-) -> Iterator[tuple[KubeObject, Request | None, KubeObject]]:
-    """Yield the pairs of states that lead from a read to the stored one, with our request between them, if any."""
+def _is_proved(earlier: KubeObject, request: Request | None) -> bool:
+    return request is not None and request.precondition == earlier.resource_version
+
+
+def _joined(steps: Iterable[_Step]) -> list[_Step]:
+    """Drop empty steps, and join consecutive proved ones, so that the states in between need not be decoded."""
+    joined: list[_Step] = []
+    for earlier, request, later in steps:
+        if earlier.resource_version == later.resource_version:
+            continue
+        if joined and _is_proved(earlier, request) and _is_proved(*joined[-1][:2]):
+            joined[-1] = (*joined[-1][:2], later)
+        else:
+            joined.append((earlier, request, later))
+    return joined
+
+
+def _steps(read: KubeObject, writes: Sequence[OwnChange], stored: KubeObject) -> Iterator[_Step]:
+    """Yield the steps that lead from a read to the stored state."""
     state = read
     for write in writes:
         earlier = state
