@@ -6,12 +6,21 @@ from contextlib import nullcontext
 
 import pytest
 
-from informer import KubeObject
-from informer.resources import NODES
+from informer import ApiError, KubeObject
+from informer.resources import DEPLOYMENTS, NODES, SERVICES
 from tests.controller.managing import managing
-from tests.controller.writes.list_programs import CACHES, History
+from tests.controller.writes.list_programs import (
+    CACHES,
+    POINTER,
+    History,
+    container,
+    containers_of,
+    deployment,
+    with_containers,
+)
 from tests.controller.writes.list_scenes import CORRECT_PROGRAMS, LOSSES, Scene, copied
 from tests.real.clusters import Cluster
+from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
@@ -89,3 +98,44 @@ async def test_status_list_is_written_three_times_with_decode(core: Cluster):
 
     node = await reconcile_node(core, act, decode=copied)
     assert node["status"]["addresses"] == [{"type": "Hostname", "address": "third"}]
+
+
+async def add_port_to_result(service, context):
+    result = await context.patch({"spec": {"type": "NodePort"}})
+    if len(service["spec"]["ports"]) == 1:
+        await context.patch({"spec": {"ports": [*result["spec"]["ports"], {"name": "b", "port": 81}]}})
+
+
+async def change_appended_container(obj, context):
+    if len(containers_of(obj)) == 1:
+        await context.json_patch(DEPLOYMENTS, "a", [{"op": "add", "path": f"{POINTER}/-", "value": container("new")}])
+    web, new = containers_of(await context.get(DEPLOYMENTS, "a"))
+    await context.patch(with_containers([web, new | {"image": "example.test/app:changed"}]))
+
+
+@pytest.mark.parametrize(
+    ("resource", "body", "act"),
+    [
+        (SERVICES, {"metadata": {"name": "a"}, "spec": {"ports": [{"name": "a", "port": 80}]}}, add_port_to_result),
+        (DEPLOYMENTS, deployment("a", [container("web")]), change_appended_container),
+    ],
+)
+async def test_retry_converges_after_the_server_has_filled_in_an_item(core: Cluster, resource, body, act):
+    """When the server fills in an item during our write, and a patch of that list is refused, the retry should succeed."""
+    namespace = await core.namespace()
+    await request(core.client, "POST", resource.path(namespace), body=body, timeout=60)
+    done = asyncio.Event()
+    errors = []
+
+    async def reconcile(obj, context):
+        try:
+            await act(obj, context)
+        except ApiError as error:
+            errors.append(error.status)
+            raise
+        done.set()
+
+    async with managing(nullcontext(core.client)) as manager, asyncio.timeout(30):
+        manager.controller(manager.factory.informer(resource, namespace=namespace), reconcile)
+        await done.wait()
+    assert errors == [409]

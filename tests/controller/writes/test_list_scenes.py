@@ -1,5 +1,6 @@
 """A patch undoes no change to a list, and a correct program is not refused."""
 
+import asyncio
 from contextlib import nullcontext
 
 import pytest
@@ -7,7 +8,8 @@ import pytest
 from informer import ApiError
 from informer.resources import DEPLOYMENTS
 from informer.testing import match
-from tests.controller.operating import WEBSITES, once, website
+from tests.controller.operating import WEBSITES, once, operating, website
+from tests.controller.writes.list_programs import container, deployment, with_containers
 from tests.controller.writes.list_scenes import CORRECT_PROGRAMS, LOSSES, Scene
 from tests.controller.writes.stepping import BROKEN
 
@@ -99,3 +101,34 @@ async def test_index_of_a_move_is_checked(server, theirs, target, guard, expecte
 
     await once(server, act)
     assert server.get(WEBSITES, "a", namespace="shop")["spec"]["items"] == [*(expected or theirs)]
+
+
+async def test_retry_converges_after_a_read_during_the_first_patch(server):
+    """When the first read of an object comes while a patch of its list is in flight, the retry should replace the list."""
+    server.create(WEBSITES, website())
+    server.add_resource(DEPLOYMENTS)
+    server.create(DEPLOYMENTS, deployment("a", [container("web")]), namespace="shop")
+    listers, outcomes = [], []
+
+    async def slow(_exchange, proceed):
+        await asyncio.sleep(0.1)
+        return await proceed()
+
+    async def reconcile(_, context):
+        def patch(name):
+            return context.patch_object(DEPLOYMENTS, "a", with_containers([container(name)]))
+
+        outcomes.append("refused")
+        first = asyncio.create_task(patch(f"attempt-{len(outcomes)}"))
+        await asyncio.sleep(0.05)
+        listers[0].list()
+        await first
+        await patch("last")
+        outcomes[-1] = "stored"
+
+    server.faults.add(match("patch"), slow, times=None)
+    async with operating(
+        server, reconcile, lambda manager, _: listers.append(manager.factory.informer(DEPLOYMENTS).lister)
+    ):
+        await asyncio.sleep(5)
+    assert outcomes == ["refused", "stored"]
