@@ -182,9 +182,8 @@ async def latest_read_before_many_writes(scene: Scene) -> None:
 
 async def existence_check_after_a_removal(scene: Scene) -> None:
     await scene.other_sets("web", "proxy")
-    outside = contextvars.Context()  # what it reads is not a read of the reconcile
-    while len(containers_of(outside.run(scene.informer.lister.get, scene.obj.key))) == 3:
-        await asyncio.sleep(0.05)
+    is_cached = scene.informer.wait_until(scene.obj.key, lambda obj: len(containers_of(obj)) == 2)
+    await asyncio.create_task(is_cached, context=contextvars.Context())  # so that it is not a read of the reconcile
     assert scene.obj.key in scene.informer.lister
     await scene.expect_conflict(scene.patch(upgraded(scene.given)))
 

@@ -107,7 +107,7 @@ async def test_retry_converges_after_a_read_during_the_first_patch(server):
     """When the first read of an object comes while a patch of its list is in flight, the retry should replace the list."""
     server.create(WEBSITES, website())
     server.add_resource(DEPLOYMENTS)
-    server.create(DEPLOYMENTS, deployment("a", [container("web")]), namespace="shop")
+    server.create(DEPLOYMENTS, deployment("a", [container("web")]) | {"metadata": {"name": "a", "namespace": "shop"}})
     listers, outcomes = [], []
 
     async def slow(_exchange, proceed):

@@ -32,7 +32,6 @@ from informer.controller._writes.states.opaque_reads import OpaqueRead
 from informer.controller._writes.states.own_changes import OwnChange
 from informer.controller._writes.states.reads import Read
 
-
 _UNKNOWN = b"{}"
 """The content of an opaque read for which no state stands in. Every stored item then counts as another client's."""
 

@@ -416,7 +416,7 @@ class ScalePatch(MergePatch):
         attempt.comparable_base = comparable  # the detection of fights and hot loops compares the two as well
         return comparable
 
-    async def check_lists(self, attempt: Attempt) -> None:
+    async def check_lists(self, attempt: Attempt) -> None:  # noqa: ARG002 - of the interface
         """Check nothing, because a Scale has no list."""
         await replaced_lists.fetch_opaque_state(self.reconcile, self.resource, self.key)
 
