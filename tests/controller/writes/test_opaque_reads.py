@@ -47,6 +47,10 @@ def append(context):
     return context.json_patch(THINGS, "t", [{"op": "add", "path": "/spec/items/-", "value": "x"}])
 
 
+def apply(context):
+    return context.apply(THINGS, {"metadata": {"name": "t"}, "spec": {"size": 1}}, shared=True)
+
+
 def edit(context):
     return context.edit(THINGS, "t", lambda obj: obj | {"spec": {"items": ["x"]}})
 
@@ -87,7 +91,7 @@ async def test_index_from_an_opaque_read_is_checked(server, thing):
     assert thing.stored == "xab"
 
 
-@pytest.mark.parametrize("first", [label, append, edit, lambda context: patch(context, "x")])
+@pytest.mark.parametrize("first", [label, append, edit, apply, lambda context: patch(context, "x")])
 @pytest.mark.parametrize("reads_again", [False, True])
 async def test_no_patch_fails_without_another_writer(server, thing, first, reads_again):
     """When only the reconcile has written since the read, it should be able to change the list and to restore it."""
@@ -133,3 +137,17 @@ async def test_opaque_read_does_not_replace_the_latest_read(server, thing):
     with pytest.raises(ApiError, match="409"):
         await once(server, act, thing.setup)
     assert thing.stored == "a"
+
+
+async def test_retry_converges_although_another_field_keeps_changing(server, thing):
+    """When another client changes another field after every read, the first retry should store the list."""
+    attempts = []
+
+    async def reconcile(_, context):
+        attempts.append(thing.lister["shop/t"])
+        thing.other_sets(heartbeat=len(attempts))
+        await patch(context, [*attempts[-1], "m"])
+
+    async with operating(server, reconcile, thing.setup):
+        await asyncio.sleep(5)
+    assert (thing.stored, len(attempts)) == ("abm", 2)

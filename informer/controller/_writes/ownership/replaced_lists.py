@@ -42,7 +42,8 @@ class ListConflictError(ApiError):
 
 async def fetch_opaque_state(reconcile: ReconcileWriter, resource: Resource, key: str) -> None:
     """Fetch the state behind an opaque read before our first write replaces it, since a patch of a list may need it."""
-    if all(read.state for read in _opaque_reads(reconcile, resource, key)):
+    reads = _opaque_reads(reconcile, resource, key)
+    if all(read.state and read.state.resource_version == read.resource_version for read in reads):
         return
     seen = reconcile.observed.last_seen(resource, key)
     if seen is None or not reconcile.observed.is_whole(resource, seen):
@@ -57,6 +58,8 @@ def _opaque_reads(reconcile: ReconcileWriter, resource: Resource, key: str) -> l
         return []
     seen = [observed.last_seen(resource, key), *(read.state for read in reconcile.reads.states(resource, key))]
     states = [state for state in seen if isinstance(state, KubeObject) and observed.is_whole(resource, state)]
+    if refused := reconcile.history.refused_states.get((resource, key)):
+        states.append(refused)
     for write in reconcile.own_changes.of(resource, key):
         if write.before and write.is_before_whole:
             states.append(write.before)
@@ -107,6 +110,8 @@ def require_nothing_undone(
 
     def refuse(path: Path, danger: str) -> NoReturn:
         reconcile.history.list_conflicts[resource, stored.key] = True
+        if any(read.is_opaque for read in reads):
+            reconcile.history.refused_states[resource, stored.key] = stored
         raise ListConflictError(
             f"another client may have changed {path_text(path)} of {resource} {stored.key} since this reconcile read"
             f" it, {danger}; context.edit() changes a list without such conflicts",

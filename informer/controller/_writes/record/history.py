@@ -129,6 +129,8 @@ class History:
         races: The number of consecutive reconciles that failed because another writer got there first.
         list_conflicts: The objects for which this reconcile (True) or the last one (False) was refused a patch of a list.
             The cause may be our own write, so writes to them get a precondition as proof. Otherwise every retry could fail.
+        refused_states: For those that were read through `decode`, the state at the refusal. It stands in for the
+            retry's `OpaqueRead`, which would otherwise be refused whenever any field of the object changes.
         has_logged_traceback: Whether one of the current consecutive failures was logged with its traceback.
         deferred_owners: The objects that a finalizer created without their owner reference. See
             `ownership/deferred_owners.py`.
@@ -147,6 +149,7 @@ class History:
     hot_loop: HotLoopDetector = Factory(HotLoopDetector)
     races: int = 0
     list_conflicts: dict[tuple[Resource, str], bool] = Factory(dict)
+    refused_states: dict[tuple[Resource, str], KubeObject] = Factory(dict)
     has_logged_traceback: bool = False
     deferred_owners: dict[WriteId, DeferredOwner] = Factory(dict)
     saved_owners: str | None = None
@@ -322,6 +325,7 @@ class History:
         self.parts = {write_id: part for write_id, part in self.parts.items() if write_id in self._earlier}
         self._current = {}
         self.list_conflicts = {target: False for target, is_new in self.list_conflicts.items() if is_new}
+        self.refused_states = {key: state for key, state in self.refused_states.items() if key in self.list_conflicts}
         self._has_written = False
         self.hot_loop.evidence = []
 

@@ -30,6 +30,7 @@ from informer.controller._writes.ownership import adoption, parts, provenance, r
 from informer.controller._writes.ownership.block_owner_deletion import BlockOwnerDeletion
 from informer.controller._writes.ownership.deferred_owners import forget_owner
 from informer.controller._writes.ownership.owner_references import Reference, references_of
+from informer.controller._writes.ownership.replaced_lists import fetch_opaque_state
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.record.fights import WriteFight
 from informer.controller._writes.record.history import WriteId, WriteRecord
@@ -221,6 +222,7 @@ class Apply(Verb):
 
     async def check_lists(self, attempt: Attempt) -> None:
         """Raise if an apply to the reconciled object would replace another manager's list or map."""
+        await fetch_opaque_state(self.reconcile, self.resource, self.key)
         await apply_checks.require_lists_kept(self.reconcile, self._spec, attempt)
 
     def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
