@@ -359,13 +359,6 @@ class ObjectPatch(MergePatch):
             if cascade_finalizers:
                 attempt.set_metadata("finalizers", [*given, *cascade_finalizers])
 
-    async def _look_behind_opaque_reads(self) -> None:
-        """Fetch the state that a lister has decoded, before our write replaces it. A later patch of a list needs it."""
-        reads = replaced_lists.opaque_reads(self.reconcile, self.resource, self.key)
-        is_unknown = any(read.state is None for read in reads)
-        if is_unknown and self.reconcile.observed.last_seen(self.resource, self.key) is None:
-            await self.reconcile.read(self.resource, self.key)
-
     def _replaced(self, attempt: Attempt) -> Replaced | None:
         return None if self._exact else super()._replaced(attempt)
 
