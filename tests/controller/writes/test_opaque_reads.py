@@ -151,3 +151,18 @@ async def test_retry_converges_although_another_field_keeps_changing(server, thi
     async with operating(server, reconcile, thing.setup):
         await asyncio.sleep(5)
     assert (thing.stored, len(attempts)) == ("abm", 2)
+
+
+async def test_list_of_a_recreated_object_is_kept(server, thing):
+    """When another client has recreated the object since the read, the patch should fail, and the retry should keep its list."""
+
+    async def reconcile(_, context):
+        items = thing.lister["shop/t"]
+        if items == ("a", "b"):
+            server.delete(THINGS, "t", namespace="shop")
+            server.create(THINGS, {"metadata": {"name": "t", "namespace": "shop"}, "spec": {"items": ["c"]}})
+        await patch(context, [*items, "m"])
+
+    async with operating(server, reconcile, thing.setup):
+        await asyncio.sleep(5)
+    assert thing.stored == "cm"

@@ -102,11 +102,8 @@ def require_nothing_undone(
     """Raise 409 if patching the stored object may undo what another client has changed in a list since a read."""
     for opaque in _opaque_reads(reconcile, resource, stored.key):
         opaque.learn_from([stored])
-    reads = [read for read in _reads(reconcile, resource, stored.key) if read.state.uid == stored.uid]
-    if not reads or any(is_older(stored.resource_version, read.state.resource_version) for read in reads):
-        return  # a stale precondition will fail, and the next attempt is checked against the live object
-    latest = _latest(reads)
-    all_writes = reconcile.own_changes.of(resource, stored.key)
+    of_any_uid = _reads(reconcile, resource, stored.key)
+    reads = [read for read in of_any_uid if read.state.uid == stored.uid]
 
     def refuse(path: Path, danger: str) -> NoReturn:
         reconcile.history.list_conflicts[resource, stored.key] = True
@@ -119,6 +116,13 @@ def require_nothing_undone(
             reason="Conflict",
         )
 
+    if not reads and any(read.is_opaque for read in of_any_uid):  # any other read would have pinned its uid
+        for path in _changed_lists(stored, replaced):
+            refuse(path, "by recreating the object")
+    if not reads or any(is_older(stored.resource_version, read.state.resource_version) for read in reads):
+        return  # a stale precondition will fail, and the next attempt is checked against the live object
+    latest = _latest(reads)
+    all_writes = reconcile.own_changes.of(resource, stored.key)
     for read in reads:
         if read.state.raw == _UNKNOWN and not is_older(read.state.resource_version, latest.state.resource_version):
             for path in _changed_lists(stored, replaced):
