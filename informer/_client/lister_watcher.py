@@ -17,10 +17,10 @@ from attrs import evolve
 
 from informer._client.decoder import ItemDecoder
 from informer._client.hints import NotServedHint
-from informer._client.http import credentials, streaming
+from informer._client.http import streaming
 from informer._client.http.api_client import find_api_client
 from informer._client.http.body import READ_AHEAD, Body, has_overflowed
-from informer._client.http.transport import CallsApi, Transport
+from informer._client.http.transport import REFRESH_SECONDS, CallsApi, NoFreshTokenError, Transport
 from informer._client.list_reader import ListReader
 from informer._client.selection import KindFilter, Selection
 from informer._client.watch_reader import WatchReader
@@ -307,11 +307,11 @@ class ApiListerWatcher:
         try:
             if self._on_unauthorized is not None:
                 # Without a timeout, a credential plugin that hangs would freeze the cache.
-                async with asyncio.timeout(credentials.REFRESH_SECONDS):
+                async with asyncio.timeout(REFRESH_SECONDS):
                     await self._on_unauthorized()
             else:
                 await self._api.renew_credentials(refused)
-        except credentials.NoFreshTokenError as error:
+        except NoFreshTokenError as error:
             if self._is_new_refresh_error(error):
                 _log.warning("%s: the server refused the token, and there is no fresh one: %s", what, error)
         except Exception as error:  # noqa: BLE001 - the caller's function

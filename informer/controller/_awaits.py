@@ -13,7 +13,7 @@ def describe_awaits(coroutine: object) -> str:
     The chain starts at the caller's own function. It ends at a future, so it does not continue into another task.
     """
     frames = [*frames_of(coroutine)]
-    while len(frames) > 1 and frames[0].f_globals.get("__package__") == __package__:
+    while len(frames) > 1 and frames[0].f_globals.get("__name__", "").startswith("informer.controller."):
         del frames[0]
     places = [
         f"{frame.f_code.co_name} ({Path(frame.f_code.co_filename).name}:{frame.f_lineno})"

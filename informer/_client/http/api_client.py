@@ -19,8 +19,15 @@ lazy import aiohttp
 
 from informer._client.connection.errors import ConfigError
 from informer._client.http import redirects
-from informer._client.http.credentials import NoFreshTokenError, fresh_token
-from informer._client.http.transport import SESSION_CLOSED, CallsApi, Request, Transport, without_user
+from informer._client.http.credentials import fresh_token
+from informer._client.http.transport import (
+    SESSION_CLOSED,
+    CallsApi,
+    NoFreshTokenError,
+    Request,
+    Transport,
+    without_user,
+)
 lazy from informer._client.http.direct import Route
 lazy from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEADERS
 lazy from informer._client.http.tracebacks import without_credentials
@@ -356,12 +363,3 @@ def _traits(session: object) -> list[object]:
         tls,
         *(getattr(session, name, None) for name in _SESSION_SETTINGS),
     ]
-
-
-def refusal(error: BaseException) -> tuple[int, Mapping[str, str]] | None:
-    """Return the status and headers if a client raised this exception for an HTTP response, and otherwise None.
-
-    The official client raises after its own retries if `configuration.client_go_retries` is enabled.
-    """
-    status = getattr(error, "status", None)
-    return (status, getattr(error, "headers", None) or {}) if isinstance(status, int) and status else None

@@ -9,7 +9,6 @@ from email.utils import parsedate_to_datetime
 import aiohttp
 from msgspec.structs import replace
 
-from informer._client.http import api_client
 from informer._client.http.redirects import RedirectedError
 from informer._client.http.sent_strings import Sent, without_sent_strings
 from informer._client.http.server_messages import (
@@ -74,7 +73,7 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
     except RedirectedError as error:
         raise ApiError(f"{what}: {one_line(str(error))}", status=error.status, reason="Redirected") from None
     except Exception as error:
-        if (refused := api_client.refusal(error)) is None:
+        if (refused := refusal(error)) is None:
             raise
         raise status_error(what, refused[0], b"", refused[1]) from error
 
@@ -256,3 +255,12 @@ def _describe(error: BaseException) -> str:
         # aiohttp writes "[None]" for a connection that ends in the middle of the handshake.
         text = f"{text.removesuffix(' [None]')} [{_describe(reset)}]"
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+def refusal(error: BaseException) -> tuple[int, Mapping[str, str]] | None:
+    """Return the status and headers if a client raised this exception for an HTTP response, and otherwise None.
+
+    The official client raises after its own retries if `configuration.client_go_retries` is enabled.
+    """
+    status = getattr(error, "status", None)
+    return (status, getattr(error, "headers", None) or {}) if isinstance(status, int) and status else None

@@ -8,16 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from informer._client.connection.errors import ConfigError
+from informer._client.http.transport import NoFreshTokenError
 lazy from informer._client.connection import identity, kubeconfig, tokens
 lazy from informer._client.connection.kubeconfig import Kubeconfig, KubeContext, default_paths
 
-REFRESH_SECONDS = 60.0
-"""The number of seconds that the caller's `on_unauthorized` function may take."""
 _HOW_TO = "make the client with informer.connect(), or pass on_unauthorized"
-
-
-class NoFreshTokenError(Exception):
-    """No new token is available. The message says why."""
 
 
 async def fresh_token(server: str, refused: str) -> str:

@@ -9,9 +9,8 @@ from typing import Any
 from attrs import frozen
 lazy import aiohttp
 
-from informer._client.http import credentials
 from informer._client.http.limited import LimitedBody
-from informer._client.http.transport import Transport
+from informer._client.http.transport import REFRESH_SECONDS, NoFreshTokenError, Transport
 from informer._core.errors import AnswerTooLargeError
 from informer._listerwatcher import timeouts
 lazy from informer._client.http import api_errors, disconnects
@@ -120,13 +119,13 @@ async def exchange(
         return reply
     if on_unauthorized is not None:
         try:
-            async with asyncio.timeout(credentials.REFRESH_SECONDS):
+            async with asyncio.timeout(REFRESH_SECONDS):
                 await on_unauthorized()
         except Exception:  # noqa: BLE001 - the caller's function
             _log.exception("%s %s: on_unauthorized failed", method, path)
             return reply
         return await attempt()  # Always retry, because a renewed certificate does not change the token's fingerprint.
-    with suppress(credentials.NoFreshTokenError):
+    with suppress(NoFreshTokenError):
         await api.renew_credentials(token)
     # Retry only once, because some plugins return a different token every time, even if the server rejects them all.
     return reply if api.token_fingerprint() == token else await attempt()

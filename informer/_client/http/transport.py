@@ -22,6 +22,8 @@ lazy from informer._client.http.tracebacks import without_credentials
 
 type Timeout = aiohttp.ClientTimeout | float | None  # As an alias, it is not evaluated when attrs builds `Request`.
 
+REFRESH_SECONDS = 60.0
+"""The number of seconds that the caller's `on_unauthorized` function may take."""
 SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
 """aiohttp raises one of these if its session is closed before a request gets a connection. That is not a bug if the
 client was closed, or if its session was replaced to load a new certificate.
@@ -37,6 +39,10 @@ class CallsApi(Protocol):
     async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
         """Send one request with the client's own authentication, proxy and TLS settings."""
         ...
+
+
+class NoFreshTokenError(Exception):
+    """No new token is available. The message says why."""
 
 
 class MalformedResponseError(ConnectionError):
