@@ -5,8 +5,8 @@ from typing import Any
 
 from informer import Resource
 from informer._cli import resource_names
+from informer._client.adapters.api_client import find_api_client
 from informer._client.http import streaming
-from informer._client.http.api_client import find_api_client
 from informer._client.http.single_request import request as single_request
 
 

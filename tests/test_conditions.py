@@ -6,7 +6,7 @@ import pytest
 from kubernetes_asyncio import client
 
 from informer import KubeObject, Resource, WaitError
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.conditions import has_condition, job_succeeded, pod_ready, pod_succeeded, rolled_out
 from tests.waits.objects import COMPLETE, FAILED, condition
 

@@ -1,6 +1,6 @@
 """The rule for every duration argument: a finite number of seconds, or a timedelta.
 
-`informer._core.seconds` has the same rule, because neither package may import the other here.
+`informer._core.arguments` has the same rule, because neither package may import the other here.
 """
 
 import sys

@@ -12,5 +12,5 @@ EARLY_SECONDS: Final = 0.002
 """A lookup or a probe that is due this soon is due, because otherwise it would be postponed for a second or more.
 
 uvloop truncates its clock and rounds each delay to milliseconds, so on `time.monotonic` a timer can be 1.5 ms early.
-The drains compare only readings of the loop's own clock, for which `informer._core.timers.EARLY` is enough.
+The drains compare only readings of the loop's own clock, for which `informer._core.concurrency.timers.EARLY` is enough.
 """

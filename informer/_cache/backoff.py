@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from attrs import define, field
 
-from informer._core.timers import EARLY
+from informer._core.concurrency.timers import EARLY
 
 _log = logging.getLogger("informer.backoff")
 

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from informer._cache.state import State
 from informer._cache.store import Cache
 from informer._core.errors import InformerError
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Self
 
 from informer._cache.state import Delta, ListDeltas, State
-from informer._core._aio import TimeSlice
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import InformerError
 from informer._listerwatcher.protocol import Item
 

@@ -6,8 +6,8 @@ from typing import Any
 from attrs import define, field
 
 from informer._cache.state import unchanged
+from informer._core.invalid.problems import excerpt
 from informer._core.objects import is_recreated
-from informer._core.problems import excerpt
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item, Withheld
 

@@ -5,7 +5,7 @@ import logging
 from attrs import define, field
 
 from informer._core.errors import InformerError, message_of
-from informer._core.problems import excerpt
+from informer._core.invalid.problems import excerpt
 from informer._core.resource import Resource
 from informer._listerwatcher.storage_errors import is_storage_error, with_first_cause
 

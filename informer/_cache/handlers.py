@@ -27,13 +27,12 @@ from attrs import define, field, frozen
 
 from informer._cache.delta_queue import DeltaQueue
 from informer._cache.state import Delta, ListDeltas
-from informer._core._aio import BackgroundTasks, TimeSlice
+from informer._core.arguments import as_optional_seconds, require_takes
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
-from informer._core.daemon_threads import DaemonThread
+from informer._core.concurrency.aio import BackgroundTasks, TimeSlice
+from informer._core.concurrency.daemon_threads import DaemonThread
 from informer._core.errors import ErrorLog, InformerError, SyncError
-from informer._core.functions import require_takes
-from informer._core.quarantined import QuarantinedObject, is_unreported_edit
-from informer._core.seconds import as_optional_seconds
+from informer._core.invalid.quarantined import QuarantinedObject, is_unreported_edit
 from informer._listerwatcher.protocol import Withheld
 
 _log = logging.getLogger("informer.handlers")

@@ -7,7 +7,7 @@ import math
 from types import TracebackType
 from typing import Self
 
-from informer._core.timers import EARLY
+from informer._core.concurrency.timers import EARLY
 from informer._listerwatcher.timeouts import MISSED_BOOKMARKS, WATCH_OVERDUE
 
 

@@ -7,7 +7,7 @@ from informer._cache.delta_queue import DeltaQueue
 from informer._cache.lister import NO_DEFAULT, Lister
 from informer._cache.state import Delta
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
-from informer._models.reader import ModelledObject
+from informer._models.read.reader import ModelledObject
 
 
 def instance_of(stored: Any) -> Any:

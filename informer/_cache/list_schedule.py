@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from attrs import define, field
 
-from informer._core.timers import EARLY
+from informer._core.concurrency.timers import EARLY
 
 LIST_ATTEMPTS = 3
 """The number of lists to try before watching again, in situations where a watch is unlikely to help."""

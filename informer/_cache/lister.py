@@ -19,13 +19,13 @@ from informer._core.errors import (
     NotSyncedError,
     QuarantinedError,
 )
+from informer._core.invalid.problems import is_known_bad
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import make_key
-from informer._core.problems import is_known_bad
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.selectors import compile_label_selector, optional_selector
 from informer._listerwatcher.protocol import Item
-from informer._models.label_selector import LabelSelector
+from informer._models.builders.label_selector import LabelSelector
 
 NO_DEFAULT = sentinel("NO_DEFAULT")
 

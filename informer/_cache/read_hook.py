@@ -5,7 +5,7 @@ from contextvars import ContextVar
 from functools import cached_property
 from typing import Any, Protocol
 
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item
 

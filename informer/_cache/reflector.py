@@ -31,7 +31,7 @@ from informer._cache.pagination import Pagination
 from informer._cache.reflector_state import SHORT_WATCH_SECONDS, Phase, ReflectorState, WatchRecord
 from informer._cache.slow_calls import SlowCallWarning
 from informer._cache.streaming_lists import StreamingLists
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import ApiError, InformerError
 from informer._core.objects import is_recreated
 from informer._core.versions import is_older

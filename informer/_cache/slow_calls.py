@@ -11,8 +11,8 @@ from collections.abc import Callable
 
 from attrs import define, field
 
+from informer._core.concurrency.timers import EARLY
 from informer._core.resource import Resource
-from informer._core.timers import EARLY
 from informer._listerwatcher.timeouts import SLOW_CALL_GRACE
 
 _log = logging.getLogger("informer.reflector")

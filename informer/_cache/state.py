@@ -14,11 +14,11 @@ from attrs import define, field, frozen
 from msgspec import Struct
 
 from informer._cache.read_hook import QuarantineSnapshot
-from informer._core._aio import TimeSlice
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import ErrorLog
+from informer._core.invalid.quarantined import same_for_handlers
 from informer._core.objects import KubeObject, is_recreated, same_content
-from informer._core.quarantined import same_for_handlers
 from informer._listerwatcher.protocol import Deleted, Item, Withheld, same_digest
 
 _log = logging.getLogger("informer.store")

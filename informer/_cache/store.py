@@ -13,8 +13,8 @@ from typing import Any
 from informer._cache.group import CacheGroup
 from informer._cache.handlers import HandlerRegistry
 from informer._cache.state import Delta, IndexData, State, StorePendingList
-from informer._core._aio import BackgroundTasks, TimeSlice
 from informer._core.changes import Added, Quarantined, Removed, Updated
+from informer._core.concurrency.aio import BackgroundTasks, TimeSlice
 from informer._core.errors import ErrorLog
 from informer._core.versions import is_decimal, is_older
 from informer._health.metrics import Recorder

@@ -12,7 +12,7 @@ lazy import termios
 
 from eviction import NodeProgress
 from informer._cli.render import count
-from informer._core.problems import excerpt
+from informer._core.invalid.problems import excerpt
 
 _FLAGS: Final = {
     "force=True": "--force",

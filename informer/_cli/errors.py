@@ -2,7 +2,7 @@
 
 from informer._cache.pagination import BROKEN_RESPONSE_REASONS
 from informer._core.errors import ApiError
-from informer._core.problems import excerpt
+from informer._core.invalid.problems import excerpt
 from informer._listerwatcher.storage_errors import is_storage_error
 
 CHUNK_SIZE_ADVICE = "if a page takes longer than the server or a proxy allows, lower --chunk-size (the default is 500)"

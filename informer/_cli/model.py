@@ -11,7 +11,7 @@ from typing import Any
 
 from informer._cli.errors import CommandError, one_line
 from informer._core.resource import Resource
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 
 
 def find_model(text: str) -> Any:

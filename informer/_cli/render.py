@@ -9,9 +9,9 @@ from attrs import frozen
 
 from informer._cli.unreadable import Unreadable
 from informer._codec import kube_yaml
-from informer._core import fix_commands
-from informer._core.problems import excerpt
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid import fix_commands
+from informer._core.invalid.problems import excerpt
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._degraded.scan import ScanReport
 

@@ -18,7 +18,7 @@ from attrs import asdict, frozen
 from informer._cli import cel, render
 from informer._cli.errors import CommandError, one_line
 from informer._codec.json_patch import PatchError, json_patch
-from informer._core.fix_commands import pointer
+from informer._core.invalid.fix_commands import pointer
 from informer._core.resource import Resource
 from informer._core.structural_schema import INT_OR_STRING
 from informer.checks._by_name import CheckOption

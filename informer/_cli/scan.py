@@ -14,8 +14,8 @@ from informer._cli.model import find_model, reading
 from informer._cli.target import ScanScope, kubectl_hint, open_scope, print_report
 from informer._cli.unreadable import Search
 from informer._core.errors import ApiError
+from informer._core.invalid.problems import Problem, path_text
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem, path_text
 from informer._degraded.scan import ScanReport, scan
 from informer._listerwatcher.storage_errors import is_storage_error, with_first_cause
 from informer.checks._by_name import CheckOption

@@ -1,4 +1,4 @@
-"""The `scan --error` command. It supplies `informer._diagnosis` with data from the cluster and prints the result."""
+"""The `scan --error` command. It supplies `informer._cli.diagnosis` with data from the cluster and prints the result."""
 
 import argparse
 import io
@@ -13,6 +13,14 @@ from typing import Any
 
 from informer._cli import render
 from informer._cli.checks import fetch_crd
+from informer._cli.diagnosis import mentions
+from informer._cli.diagnosis.clues import Clues
+from informer._cli.diagnosis.conventions import is_any_field
+from informer._cli.diagnosis.evidence import About
+from informer._cli.diagnosis.findings import Finding, Verdict
+from informer._cli.diagnosis.log import MAX_ERRORS, Log
+from informer._cli.diagnosis.plan import Plan, is_named
+from informer._cli.diagnosis.survey import Diagnosis, Survey, diagnose
 from informer._cli.errors import CommandError, explain, explain_list, one_line
 from informer._cli.resource_names import resolve
 from informer._cli.target import cluster_name, kubectl_hint, print_report
@@ -21,18 +29,10 @@ from informer._client.discovery import Discovery, Kind
 from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._core.errors import ApiError
-from informer._core.problems import excerpt, path_text
+from informer._core.invalid.problems import excerpt, path_text
 from informer._core.resource import Resource, built_in_kind
 from informer._core.structural_schema import Schema
 from informer._degraded.scan import ScanReport
-from informer._diagnosis import mentions
-from informer._diagnosis.clues import Clues
-from informer._diagnosis.conventions import is_any_field
-from informer._diagnosis.evidence import About
-from informer._diagnosis.findings import Finding, Verdict
-from informer._diagnosis.log import MAX_ERRORS, Log
-from informer._diagnosis.plan import Plan, is_named
-from informer._diagnosis.survey import Diagnosis, Survey, diagnose
 from informer._listerwatcher.storage_errors import is_storage_error
 from informer.checks._by_name import CheckOption
 from informer.checks._crd_schema import version_schema

@@ -14,13 +14,13 @@ from attrs import define, field
 from informer._cli import render
 from informer._cli.errors import CommandError, explain, one_line
 from informer._cli.target import ScanScope, kubectl_hint, open_scope
-from informer._core import fix_commands
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
+from informer._core.concurrency.tasks import TaskGroup
 from informer._core.errors import ApiError, SyncError
+from informer._core.invalid import fix_commands
+from informer._core.invalid.problems import excerpt
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.problems import excerpt
-from informer._core.quarantined import QuarantinedObject
-from informer._core.tasks import TaskGroup
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine
 from informer._degraded.transitions import QuarantineChange, Transition

@@ -8,9 +8,9 @@ from attrs import frozen
 
 from informer._codec import metadata, raw_json
 from informer._core.errors import ItemTooLargeError
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, make_key
-from informer._core.problems import Problem
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item, Withheld
 

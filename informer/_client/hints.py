@@ -18,7 +18,7 @@ from attrs import define, field, frozen
 from informer._client.discovery import Discovery, Kind
 from informer._client.http.transport import Transport
 from informer._core.errors import ApiError
-from informer._core.problems import excerpt
+from informer._core.invalid.problems import excerpt
 from informer._core.resource import Resource
 lazy from informer import resources
 

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from informer._client.decoder import ItemDecoder, call_aside
 from informer._client.http.body import item_too_large
 from informer._codec import brackets, raw_json
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import ApiError
 from informer._core.objects import KubeObject
 from informer._listerwatcher.protocol import Item, OnItem, Page, Withheld

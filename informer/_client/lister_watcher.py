@@ -15,10 +15,10 @@ from typing import Any
 
 from attrs import evolve
 
+from informer._client.adapters.api_client import find_api_client
 from informer._client.decoder import ItemDecoder
 from informer._client.hints import NotServedHint
 from informer._client.http import streaming
-from informer._client.http.api_client import find_api_client
 from informer._client.http.body import READ_AHEAD, Body, has_overflowed
 from informer._client.http.transport import REFRESH_SECONDS, CallsApi, NoFreshTokenError, Transport
 from informer._client.list_reader import ListReader
@@ -26,8 +26,8 @@ from informer._client.selection import KindFilter, Selection
 from informer._client.watch_reader import WatchReader
 from informer._core.arguments import require_number
 from informer._core.errors import ApiError
-from informer._core.hidden_variables import hiding_variables
 from informer._core.objects import KubeObject
+from informer._core.redaction.hidden_variables import hiding_variables
 from informer._core.resource import Resource, require_resource
 from informer._listerwatcher import activity, timeouts
 from informer._listerwatcher.protocol import Event, Items, ListOptions, OnItem, Page, WatchOptions

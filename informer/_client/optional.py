@@ -19,8 +19,8 @@ from informer._client.served import (
     served_plurals,
 )
 from informer._core.errors import ApiError, not_served
+from informer._core.invalid.problems import excerpt
 from informer._core.objects import KubeObject
-from informer._core.problems import excerpt
 from informer._health.status import IN_OTHER_VERSIONS, NOT_INSTALLED, NOT_SERVED
 from informer._listerwatcher.protocol import (
     Bookmark,

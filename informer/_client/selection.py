@@ -15,8 +15,8 @@ import msgspec
 
 from informer._client.label_filter import LabelFilter
 from informer._codec.raw_json import DECODE_ERRORS
+from informer._core.invalid.quarantined import content_of
 from informer._core.objects import KubeObject
-from informer._core.quarantined import content_of
 from informer._core.resource import Resource
 from informer._core.selectors import compile_field_selector, field_terms, optional_selector
 from informer._listerwatcher.protocol import Bookmark, Deleted, Event, Item, OnItem, Withheld

@@ -12,7 +12,7 @@ from informer._client.http.batching import Batching
 from informer._client.http.body import Lines
 from informer._client.selection import UNDECIDED, KindFilter, Selection
 from informer._codec import metadata, raw_json
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import ApiError, StreamBrokenError
 from informer._core.objects import KubeObject, make_key
 from informer._listerwatcher.protocol import Bookmark, Deleted, Event, Item, Withheld

@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid.quarantined import QuarantinedObject
 
 # With a type parameter, Pyright would infer that these classes are invariant, although they are frozen.
 T_co = TypeVar("T_co", covariant=True)

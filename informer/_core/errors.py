@@ -12,9 +12,9 @@ from urllib.parse import unquote
 
 from attrs import define, field
 
-from informer._core._base_errors import ContentNotKeptError as ContentNotKeptError  # noqa: PLC0414 - exported
-from informer._core._base_errors import InformerError as InformerError  # noqa: PLC0414 - exported
-from informer._core.quarantined import QuarantinedObject
+from informer._core.base_errors import ContentNotKeptError as ContentNotKeptError  # noqa: PLC0414 - exported
+from informer._core.base_errors import InformerError as InformerError  # noqa: PLC0414 - exported
+from informer._core.invalid.quarantined import QuarantinedObject
 
 # Credentials that a proxy's response or an exception may echo, either in a URL or as the value of an Authorization
 # header.

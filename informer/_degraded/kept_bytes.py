@@ -3,7 +3,7 @@
 import weakref
 from collections import OrderedDict, deque
 
-from informer._core.quarantined import Content, QuarantinedObject, content_of
+from informer._core.invalid.quarantined import Content, QuarantinedObject, content_of
 
 
 class KeptBytes:

@@ -11,10 +11,10 @@ from attrs import evolve
 from msgspec.structs import replace
 
 from informer._core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import QuarantinedObject, content_of, same_for_handlers
 from informer._core.log_guard import guard
 from informer._core.objects import KubeObject, is_recreated, same_content
-from informer._core.problems import Problem
-from informer._core.quarantined import QuarantinedObject, content_of, same_for_handlers
 from informer._core.resource import Resource
 from informer._degraded.kept_bytes import KeptBytes
 from informer._degraded.quarantine_log import QuarantineLog

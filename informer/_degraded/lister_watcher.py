@@ -15,14 +15,14 @@ from typing import Any, cast, overload
 
 from attrs import define, evolve, field
 
-from informer._core._aio import TimeSlice
 from informer._core.arguments import require_instance, require_source
+from informer._core.concurrency.aio import TimeSlice
+from informer._core.concurrency.tasks import create_task
 from informer._core.errors import TooManyBadObjectsError
+from informer._core.invalid.problems import REFUSED_AS_A_WHOLE, Problem, is_known_bad
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, content_digest, is_recreated
-from informer._core.problems import REFUSED_AS_A_WHOLE, Problem, is_known_bad
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
-from informer._core.tasks import create_task
 from informer._degraded.identity import with_identity_of
 from informer._degraded.quarantine import Quarantine, ledger_of
 from informer._degraded.transitions import Transition
@@ -44,7 +44,7 @@ from informer._listerwatcher.protocol import (
     Withheld,
 )
 from informer._listerwatcher.source_info import SourceInfo
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.checks._field_checks import Check, as_checks, require_metadata_checks
 from informer.checks._known_bad_keys import KnownBadKeys
 

@@ -21,9 +21,7 @@ from typing import Any, NamedTuple
 from attrs import evolve
 
 from informer._codec import fields
-from informer._core.constant_reasons import is_constant
-from informer._core.masking import FROM_THE_PROGRAM, MIN_CHARACTERS, MIN_PHRASE_CHARACTERS, HiddenStrings, pieces
-from informer._core.problems import (
+from informer._core.invalid.problems import (
     HIDDEN_KEY,
     QUOTES_A_SECRET,
     REFUSED_AS_A_WHOLE,
@@ -32,7 +30,15 @@ from informer._core.problems import (
     Problem,
     excerpt,
 )
-from informer._core.quoting import MASK, may_quote, may_quote_key, stripped, unquoted
+from informer._core.redaction.constant_reasons import is_constant
+from informer._core.redaction.masking import (
+    FROM_THE_PROGRAM,
+    MIN_CHARACTERS,
+    MIN_PHRASE_CHARACTERS,
+    HiddenStrings,
+    pieces,
+)
+from informer._core.redaction.quoting import MASK, may_quote, may_quote_key, stripped, unquoted
 from informer._core.work_budget import NOT_SEARCHED, OverBudgetError, WorkBudget
 from informer._degraded import stored_copies
 from informer._degraded.stored_copies import Validate

@@ -5,10 +5,8 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import AbstractContextManager
 from datetime import UTC, datetime, timedelta
 
-from informer._core.arguments import require_number
-from informer._core.functions import is_asynchronous
-from informer._core.quarantined import QuarantinedObject
-from informer._core.seconds import as_seconds
+from informer._core.arguments import as_seconds, is_asynchronous, require_number
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._degraded.ledger import Ledger
 from informer._degraded.transitions import QuarantineChange
 

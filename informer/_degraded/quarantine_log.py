@@ -11,10 +11,10 @@ from typing import Any
 
 from attrs import Factory, define, evolve, field
 
-from informer._core import fix_commands
 from informer._core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
-from informer._core.problems import HIDDEN_KEY, excerpt
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid import fix_commands
+from informer._core.invalid.problems import HIDDEN_KEY, excerpt
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._degraded.log_schedule import AT_ONCE, LogSchedule
 
 # The maximum number of ERROR lines about individual objects per interval, however many objects are quarantined.

@@ -8,11 +8,10 @@ from typing import Any
 
 from attrs import evolve, frozen
 
-from informer._core.arguments import require_iterable, require_page_size
+from informer._core.arguments import as_seconds, require_iterable, require_page_size
 from informer._core.errors import AnswerTooLargeError, ApiError
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
-from informer._core.seconds import as_seconds
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import ledger_of
 from informer._listerwatcher import timeouts

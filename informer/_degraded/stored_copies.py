@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from informer._core.problems import Path, Problem
-from informer._core.quoting import MASK, is_secret_field, may_quote, may_quote_key
+from informer._core.invalid.problems import Path, Problem
+from informer._core.redaction.quoting import MASK, is_secret_field, may_quote, may_quote_key
 from informer._core.work_budget import OverBudgetError, WorkBudget
 
 type Validate = Callable[[bytes], Iterable[Problem]]

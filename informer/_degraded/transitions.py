@@ -4,7 +4,7 @@ from enum import StrEnum
 
 from attrs import frozen
 
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid.quarantined import QuarantinedObject
 
 
 class Transition(StrEnum):

@@ -11,19 +11,18 @@ from typing import Any, TypeGuard
 
 from attrs import frozen
 
-from informer._core.arguments import describe_argument
-from informer._core.functions import is_asynchronous
+from informer._core.arguments import describe_argument, is_asynchronous
+from informer._core.invalid.problems import MAX_PROBLEMS, MORE_PROBLEMS, KnownBadProblem, Path, Problem, first_findings
 from informer._core.objects import KubeObject
-from informer._core.problems import MAX_PROBLEMS, MORE_PROBLEMS, KnownBadProblem, Path, Problem, first_findings
 from informer._degraded.identity import with_identity_of
 from informer._degraded.other_fields import without_other_fields
-from informer._models import decode_errors
-from informer._models.reader import LARGE_BYTES, TOO_MANY_OBJECTS, Reader, UnfitError, has_too_many_objects
+from informer._models.read.reader import LARGE_BYTES, TOO_MANY_OBJECTS, Reader, UnfitError, has_too_many_objects
+from informer._models.reasons import decode_errors
 from informer.checks._crd_schema import SchemaCheck, without_passwords
 from informer.checks._field_check_group import FieldCheckGroup
 from informer.checks._field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.checks._known_bad_keys import KnownBadKeys
-lazy from informer._models import secret_fields
+lazy from informer._models.read import secret_fields
 
 _DECODER = -1  # its position among the findings of the checks
 _WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"

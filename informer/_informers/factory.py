@@ -9,16 +9,15 @@ from typing import Any, Self, overload
 from attrs import evolve, fields_dict, frozen
 from msgspec import Struct
 
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer._client.http.transport import CallsApi, Transport
 from informer._client.lister_watcher import ApiListerWatcher, explain_not_found
 from informer._client.optional import OptionalListerWatcher
-from informer._core._aio import BackgroundTasks
-from informer._core.functions import require_takes
+from informer._core.arguments import as_optional_seconds, require_takes
+from informer._core.concurrency.aio import BackgroundTasks
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource, require_namespace, require_resource
-from informer._core.seconds import as_optional_seconds
 from informer._core.selectors import field_terms, is_immutable_term, name_selector, optional_selector
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine
@@ -31,7 +30,7 @@ from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import ListerWatcher
 from informer._listerwatcher.shard import Shard, require_shard
 from informer._listerwatcher.source_info import inherit
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.checks._field_checks import Check, as_checks, require_metadata_checks
 
 

@@ -8,12 +8,12 @@ from typing import Any
 
 from informer._cache.instances import InstanceLister, InstanceQueue, instance_of
 from informer._cache.lister import Index
-from informer._core.functions import is_asynchronous
+from informer._core.arguments import is_asynchronous
 from informer._informers.options import InformerOptions
 from informer._informers.scope import PerNamespace
 from informer._informers.shared_informer import SharedInformer
 from informer._listerwatcher.protocol import ListerWatcher
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 
 
 class ModelInformer(SharedInformer[Any]):

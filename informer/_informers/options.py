@@ -9,12 +9,13 @@ lazy from prometheus_client import CollectorRegistry
 
 from informer._cache.backoff import MAX_BACKOFF_SECONDS
 from informer._core.arguments import (
+    as_seconds,
     require_instance,
     require_number,
     require_page_size,
+    require_takes,
+    total_seconds,
 )
-from informer._core.functions import require_takes
-from informer._core.seconds import as_seconds, total_seconds
 from informer._health.status import Health
 from informer._listerwatcher import timeouts
 

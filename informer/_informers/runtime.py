@@ -25,15 +25,15 @@ from informer._cache.lister import Lister, close
 from informer._cache.misses import Misses
 from informer._cache.store import Cache
 from informer._core import logs
-from informer._core._aio import BackgroundTasks, TimeSlice
 from informer._core.changes import Change
+from informer._core.concurrency.aio import BackgroundTasks, TimeSlice
 from informer._core.errors import ErrorLog, InformerError, NotFollowedError
 from informer._core.resource import Resource
 from informer._degraded.quarantine import Quarantine
 from informer._informers.options import InformerOptions
 from informer._informers.scope import PerNamespace, Scope, display_name
 from informer._listerwatcher.protocol import ListerWatcher
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 
 _log = logging.getLogger("informer.handlers")
 

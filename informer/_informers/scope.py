@@ -9,9 +9,9 @@ from informer._cache.duplicate_keys import DuplicateKeyWarning
 from informer._cache.failure_log import describe
 from informer._cache.reflector import Reflector
 from informer._cache.store import Cache
-from informer._core._aio import BackgroundTasks, call_back
+from informer._core.concurrency.aio import BackgroundTasks, call_back
 from informer._core.errors import AllObjectsBadError
-from informer._core.problems import excerpt
+from informer._core.invalid.problems import excerpt
 from informer._core.resource import Resource
 from informer._degraded.quarantine import ledger_of, quarantine_of
 from informer._health import metrics

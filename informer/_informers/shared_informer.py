@@ -17,17 +17,23 @@ from informer._cache.handlers import (
     Registration,
 )
 from informer._cache.lister import Index, Lister
-from informer._core._aio import BackgroundTasks
-from informer._core.arguments import require_source, require_string, wrong_type
+from informer._core.arguments import (
+    as_optional_seconds,
+    as_seconds,
+    is_asynchronous,
+    require_source,
+    require_string,
+    require_takes,
+    wrong_type,
+)
 from informer._core.changes import Change
+from informer._core.concurrency.aio import BackgroundTasks
+from informer._core.concurrency.tasks import create_task
 from informer._core.errors import InformerError
-from informer._core.functions import is_asynchronous, require_takes
-from informer._core.hidden_variables import hiding_variables
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
+from informer._core.redaction.hidden_variables import hiding_variables
 from informer._core.resource import Resource
-from informer._core.seconds import as_optional_seconds, as_seconds
-from informer._core.tasks import create_task
 from informer._health.status import REMOVED, Health, combine
 from informer._informers import waiting
 from informer._informers.options import InformerOptions, options_or_default

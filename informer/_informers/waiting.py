@@ -11,10 +11,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from informer._cache.misses import Misses
-from informer._core.arguments import describe_argument
+from informer._core.arguments import describe_argument, is_asynchronous
+from informer._core.concurrency.tasks import QuietTask
 from informer._core.errors import ApiError, InformerError, SyncError
-from informer._core.functions import is_asynchronous
-from informer._core.tasks import QuietTask
 from informer._core.versions import is_decimal
 from informer._health.status import ConnectionStatus
 from informer._informers.scope import Scope

@@ -7,11 +7,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from typing import Any
 
-from informer._core._aio import TimeSlice
+from informer._core.arguments import is_asynchronous, require_takes
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import ApiError, StreamBrokenError
-from informer._core.functions import is_asynchronous, require_takes
+from informer._core.invalid.problems import excerpt
 from informer._core.objects import KubeObject
-from informer._core.problems import excerpt
 from informer._core.resource import Resource, require_resource
 from informer._listerwatcher.plain_objects import PlainObjects, UnidentifiableError, version_in
 from informer._listerwatcher.protocol import (

@@ -5,9 +5,9 @@ from typing import cast
 
 from attrs import Factory, define, evolve
 
-from informer._core._aio import TimeSlice
+from informer._core.arguments import signature_of
+from informer._core.concurrency.aio import TimeSlice
 from informer._core.errors import ApiError
-from informer._core.functions import signature_of
 from informer._listerwatcher import activity
 from informer._listerwatcher.protocol import Item, ListerWatcher, ListOptions, OnItem, Page, Withheld
 

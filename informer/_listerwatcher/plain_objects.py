@@ -16,9 +16,9 @@ import msgspec
 from attrs import define
 from msgspec.structs import replace
 
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import NOT_IN_A_CLUSTER, Item, Withheld
 

@@ -12,11 +12,10 @@ from typing import Any, Generic, Protocol, TypeVar
 from attrs import field, frozen
 from msgspec import Struct
 
-from informer._core.arguments import require_number
+from informer._core.arguments import as_seconds, require_number, total_seconds
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import describe_value
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
-from informer._core.seconds import as_seconds, total_seconds
 from informer._listerwatcher import timeouts
 
 # With a type parameter, mypy or Pyright would infer that these classes are invariant, although they are frozen.

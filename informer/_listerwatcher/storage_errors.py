@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import TypeGuard
 
 from informer._core.errors import ApiError, hide_credentials
-from informer._core.problems import excerpt
+from informer._core.invalid.problems import excerpt
 
 _CAUSES = re.compile(
     r"conversion webhook for |convert CR from an invalid group/version"

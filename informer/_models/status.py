@@ -8,9 +8,9 @@ from typing import Any, Self
 
 from attrs import frozen
 
+from informer._core.invalid.problems import excerpt
 from informer._core.objects import KubeObject, make_key
-from informer._core.problems import excerpt
-from informer._models.classes import is_generated
+from informer._models.introspection.classes import is_generated
 
 _MESSAGE_CHARACTERS = 300
 _DECIMAL_INT64 = re.compile(r"0|[1-9][0-9]{0,18}")

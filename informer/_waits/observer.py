@@ -25,12 +25,12 @@ from informer._client.http.transport import Transport
 from informer._client.lister_watcher import ApiListerWatcher, explain_not_found
 from informer._core import logs
 from informer._core.changes import Added, Change, Quarantined, Removed, Updated
+from informer._core.concurrency.timers import EARLY
 from informer._core.errors import ApiError, SyncError
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, is_recreated, make_key
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource, built_in_kind, require_resource
 from informer._core.selectors import name_selector
-from informer._core.timers import EARLY
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.validator import PrivateDecoder
 from informer._informers.options import InformerOptions
@@ -38,7 +38,7 @@ from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher.protocol import Page, Withheld
 from informer._listerwatcher.source_info import SourceInfo
 from informer._listerwatcher.storage_errors import is_storage_error
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer._waits.polling import LATEST, PollingFallback
 
 FRESH_SECONDS = 5.0

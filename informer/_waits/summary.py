@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from informer._core.invalid.problems import excerpt
 from informer._core.objects import KubeObject
-from informer._core.problems import excerpt
 from informer._core.resource import Resource
 from informer._models.status import StatusView, explanation, mapping, mappings
 

@@ -11,15 +11,14 @@ from typing import Any, overload
 from attrs import define, evolve
 
 from informer._cache.instances import instance_of
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer._client.http.transport import CallsApi
+from informer._core.arguments import as_optional_seconds, require_takes
 from informer._core.errors import QuarantinedError, WaitError
-from informer._core.functions import require_takes
-from informer._core.hidden_variables import hiding_variables
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, is_recreated
-from informer._core.quarantined import QuarantinedObject
+from informer._core.redaction.hidden_variables import hiding_variables
 from informer._core.resource import Resource
-from informer._core.seconds import as_optional_seconds
 from informer._waits.summary import summarize
 lazy from informer._waits.observer import Absent, Observation, Observer
 

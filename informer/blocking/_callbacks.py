@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable
 
-from informer._core.functions import is_asynchronous
+from informer._core.arguments import is_asynchronous
 
 
 def require_plain(function: object, what: str) -> None:

@@ -11,7 +11,7 @@ from typing import Any, NoReturn, Protocol, Self
 from informer._client.connection import open_sender
 from informer._client.connection.borrowed import Borrowed
 from informer._client.http.transport import CallsApi, Transport
-from informer._core.loop_thread import CallBack, LoopThread
+from informer._core.concurrency.loop_thread import CallBack, LoopThread
 from informer._informers.factory import InformerFactory
 
 

@@ -8,10 +8,10 @@ from typing import Any, Self, overload
 
 from attrs import evolve
 
+from informer._core.arguments import as_optional_seconds
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
-from informer._core.seconds import as_optional_seconds
 from informer._informers.options import InformerOptions, options_or_default
 from informer._listerwatcher.shard import Shard
 from informer.blocking._callbacks import for_thread

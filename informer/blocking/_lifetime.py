@@ -23,9 +23,9 @@ from weakref import WeakSet
 from informer._cache.handlers import Handler
 from informer._client.connection.borrowed import Borrowed
 from informer._client.http.transport import Transport
-from informer._core._aio import type_and_place
+from informer._core.concurrency.aio import type_and_place
+from informer._core.concurrency.loop_thread import CLEANUP_SECONDS, CallBack, LoopThread, wait_for_thread
 from informer._core.errors import InformerError, SyncError
-from informer._core.loop_thread import CLEANUP_SECONDS, CallBack, LoopThread, wait_for_thread
 from informer._informers.factory import InformerFactory
 from informer._informers.options import InformerOptions
 from informer.blocking._connection import Client, Connection

@@ -9,8 +9,8 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from informer._core.loop_thread import CallBack
-from informer._core.tasks import create_task
+from informer._core.concurrency.loop_thread import CallBack
+from informer._core.concurrency.tasks import create_task
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._informers.waiting import satisfies
 

@@ -16,14 +16,13 @@ from attrs import evolve
 from informer._cache.delta_queue import ChangeIterator, take_in_thread, wait_for_change
 from informer._cache.handlers import Handler
 from informer._cache.lister import Index, Lister, freeze_when
-from informer._core.arguments import wrong_type
+from informer._core.arguments import as_optional_seconds, wrong_type
 from informer._core.changes import Change
+from informer._core.concurrency.loop_thread import CLEANUP_SECONDS, wait_for_thread
 from informer._core.errors import InformerError
-from informer._core.hidden_variables import hiding_variables
-from informer._core.loop_thread import CLEANUP_SECONDS, wait_for_thread
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid.quarantined import QuarantinedObject
+from informer._core.redaction.hidden_variables import hiding_variables
 from informer._core.resource import Resource
-from informer._core.seconds import as_optional_seconds
 from informer._health.status import Health
 from informer._informers import shared_informer
 from informer._informers.shared_informer import runtime_of

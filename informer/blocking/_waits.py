@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any, overload
 
 from informer._client.http.transport import CallsApi
-from informer._core.loop_thread import CallBack
+from informer._core.concurrency.loop_thread import CallBack
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer._waits import verdicts

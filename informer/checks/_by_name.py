@@ -8,8 +8,8 @@ from attrs import evolve, frozen
 
 from informer._codec.field_search import Found
 from informer._codec.fields import Steps
-from informer._core.fix_values import A_VALUE
-from informer._core.problems import JSON_TYPES, Problem
+from informer._core.invalid.fix_values import A_VALUE
+from informer._core.invalid.problems import JSON_TYPES, Problem
 from informer.checks import _field_checks as field_checks
 from informer.checks._field_checks import FieldCheck, parsed
 from informer.checks._value_types import TypeName, of_type

@@ -22,10 +22,10 @@ from typing import Any, Literal, NamedTuple
 
 from informer._codec import fields
 from informer._codec.fields import Steps
-from informer._core.constant_reasons import constant
+from informer._core.invalid.problems import JSON_TYPES, MAX_PROBLEMS, JsonType, Path, Problem, are_plain, as_secret
+from informer._core.invalid.secret_values import without_secrets
 from informer._core.objects import KubeObject
-from informer._core.problems import JSON_TYPES, MAX_PROBLEMS, JsonType, Path, Problem, are_plain, as_secret
-from informer._core.secret_values import without_secrets
+from informer._core.redaction.constant_reasons import constant
 from informer._core.structural_schema import EMBEDDED, INT_OR_STRING, OBJECT_MEMBERS, PRESERVE, Schema
 from informer._core.work_budget import OverBudgetError
 from informer.checks._work_limit import Work

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from informer._codec.field_search import NO_VERDICT, Found, Query, Search
 from informer._codec.fields import Projection
+from informer._core.invalid.problems import MAX_PROBLEMS, Problem
 from informer._core.objects import KubeObject
-from informer._core.problems import MAX_PROBLEMS, Problem
 from informer.checks._field_checks import FieldCheck, parsed
 
 

@@ -17,8 +17,7 @@ from informer._codec import fields
 from informer._codec.field_search import Found, Query, Search, find
 from informer._codec.fields import Steps
 from informer._core.arguments import require_iterable, require_string
-from informer._core.objects import KubeObject
-from informer._core.problems import (
+from informer._core.invalid.problems import (
     A_DURATION,
     A_MICRO_TIME,
     A_QUANTITY,
@@ -29,6 +28,7 @@ from informer._core.problems import (
     json_types,
     path_text,
 )
+from informer._core.objects import KubeObject
 from informer.checks import _formats as formats
 from informer.checks._crd_schema import SchemaCheck
 

@@ -8,7 +8,7 @@ import re
 from datetime import date
 
 from informer._codec import raw_json
-from informer._core.constant_reasons import constant
+from informer._core.redaction.constant_reasons import constant
 
 _EMPTY_DURATION = constant("not a duration: it is empty")
 _MISSING_NUMBER = constant("not a duration: a number is missing")

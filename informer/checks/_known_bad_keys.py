@@ -7,8 +7,8 @@ from typing import Any
 
 from attrs import field, frozen
 
+from informer._core.invalid.problems import KnownBadProblem, Problem, excerpt
 from informer._core.objects import KubeObject
-from informer._core.problems import KnownBadProblem, Problem, excerpt
 from informer._core.resource import Resource, require_namespace
 from informer.checks._field_checks import Check
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from attrs import define, frozen
 
-from informer._core.problems import Path
+from informer._core.invalid.problems import Path
 from informer._core.structural_schema import EMBEDDED, OBJECT_MEMBERS, PRESERVE, Schema
 from informer.checks._work_limit import Work
 

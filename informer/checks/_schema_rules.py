@@ -19,8 +19,8 @@ from functools import cache, partial
 from types import NoneType
 from typing import Any, NamedTuple
 
-from informer._core.constant_reasons import constant
-from informer._core.problems import JsonType, Path
+from informer._core.invalid.problems import JsonType, Path
+from informer._core.redaction.constant_reasons import constant
 from informer._core.structural_schema import EMBEDDED, INT_OR_STRING, Schema
 from informer.checks import _openapi_formats as openapi_formats
 from informer.checks._patterns import compiled

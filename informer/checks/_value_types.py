@@ -7,7 +7,7 @@ from functools import cache, partial
 from typing import Literal
 
 from informer._codec.fields import ValueValidator
-from informer._core.problems import JsonType, are_plain
+from informer._core.invalid.problems import JsonType, are_plain
 from informer.checks import _formats as formats
 from informer.checks._field_checks import FieldCheck, as_words
 

@@ -5,15 +5,15 @@ Start with `Manager`, which combines all of these. `WorkQueue` and `LeaderElecto
 
 from eviction import Requeue
 from informer._core.public_names import publish_exceptions as _publish_exceptions
-from informer.controller._context import Context
-from informer.controller._controller import Controller
+from informer.controller._controllers.controller import Controller
+from informer.controller._controllers.singleton import Singleton
 from informer.controller._failures import RetryError, TerminalError
 from informer.controller._leaderelection.elector import LeaderElector
 from informer.controller._leaderelection.leadership import Leadership, NotLeaderError
-from informer.controller._log_filter import ReconcileFields
-from informer.controller._manager import Manager
-from informer.controller._singleton import Singleton
-from informer.controller._workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller._manager.manager import Manager
+from informer.controller._queue.workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller._reconcile.context import Context
+from informer.controller._reporting.log_filter import ReconcileFields
 from informer.controller._writes.conditions import Condition
 
 __all__ = [

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Final
 
-from informer._core.loop_thread import LoopThread
+from informer._core.concurrency.loop_thread import LoopThread
 from informer._core.resource import Resource, built_in_kind, singular
 from informer._core.selectors import compile_label_selector
 from informer.testing._apiserver import builtin

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from prometheus_client import CollectorRegistry
 
 from informer._core.arguments import wrong_type
+from informer._core.concurrency.tasks import create_task
 from informer._core.resource import Resource
-from informer._core.tasks import create_task
 from informer._informers.options import InformerOptions
 from informer.controller import Manager, NotLeaderError
 from informer.controller._leaderelection.elector import own_namespace

@@ -10,9 +10,9 @@ from typing import Any, Self
 
 from attrs import frozen
 
-from informer._core.loop_thread import LoopThread
+from informer._core.concurrency.loop_thread import LoopThread
 from informer._core.resource import Resource
-from informer.controller._manager import LAST_ENTERED
+from informer.controller._manager.manager import LAST_ENTERED
 from informer.resources import CUSTOM_RESOURCE_DEFINITIONS
 from informer.testing import _crds as crds
 from informer.testing._apiserver import api_errors, rbac
@@ -22,9 +22,9 @@ from informer.testing._apiserver.history import Key
 from informer.testing._apiserver.listener import Site
 from informer.testing._apiserver.objects import Served, Subresource
 from informer.testing._apiserver.requests import RecordedRequest
-from informer.testing._apiserver.router import Router
 from informer.testing._apiserver.watches import OpenWatch, WatchRules, WatchServer
 from informer.testing._cluster import FakeCluster
+from informer.testing._router import Router
 from informer.testing._threads import in_serving_thread, on_serving_loop
 from informer.testing._virtual import now as loop_now
 from informer.testing.faults import Faults

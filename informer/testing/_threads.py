@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, cast
 
-from informer._core.loop_thread import LoopThread
+from informer._core.concurrency.loop_thread import LoopThread
 
 
 def other_thread(cluster: Any) -> LoopThread[Any] | None:

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from attrs import define
 
-from informer._core.timers import VirtualTime
+from informer._core.concurrency.timers import VirtualTime
 
 START: Final = 1000.0
 """The initial `loop.time()` of a virtual loop. It is not zero, to expose code that mistakes 0.0 for "not set"."""

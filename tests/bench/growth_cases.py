@@ -33,7 +33,7 @@ from informer._codec import kube_yaml, metadata
 from informer._core.selectors import compile_label_selector
 from informer._degraded.validator import Validator
 from informer._informers.scope import PerNamespace
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.controller import Context
 from informer.resources import PODS
 from informer.testing import FakeApiServer, FakeListerWatcher, faults, match

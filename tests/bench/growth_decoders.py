@@ -18,7 +18,7 @@ import pytest
 
 from informer import Duration, KubeObject, Quantity
 from informer._degraded.validator import Validator
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.bench.growth_cases import Job, Meter
 from tests.bench.growth_models import holding
 from tests.models.reading import REQUIRED, THINGS, make

@@ -6,7 +6,7 @@ from typing import Any
 
 from informer import Duration, KubeObject, Quantity
 from informer._degraded.validator import Validator
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.bench.growth_cases import Meter
 from tests.models.reading import REQUIRED, THINGS, make
 

@@ -12,7 +12,7 @@ from unittest.mock import patch
 import kubernetes_asyncio.client
 
 from informer import KubeObject, Resource
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.bench import in_memory
 from tests.bench.objects import FIRST_VERSION, PODS
 from tests.bench.reads import per_call

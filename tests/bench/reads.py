@@ -25,8 +25,8 @@ from informer import (
     WatchOptions,
 )
 from informer.controller import Backoff, Context, Controller, WorkQueue
-from informer.controller._gate import Gate
-from informer.controller._metrics import ControllerMetrics
+from informer.controller._controllers.gate import Gate
+from informer.controller._reporting.metrics import ControllerMetrics
 from tests.bench.objects import FIRST_VERSION, WORKLOADS, name, namespace
 from tests.bench.ours import CHECKS, PODS
 from tests.bench.process import resident

@@ -321,7 +321,7 @@ def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
     thread = threads.next()
     with monkeypatch.context() as patch:
         patch.setattr("informer.blocking._lifetime.CLEANUP_SECONDS", 0.01)
-        patch.setattr("informer._core.loop_thread.CLEANUP_SECONDS", 0.01)
+        patch.setattr("informer._core.concurrency.loop_thread.CLEANUP_SECONDS", 0.01)
         factory.stop()
     assert thread.is_alive()
     release.set()

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from informer import Added, InformerError, InformerOptions, Removed, SyncError, Updated, blocking
-from informer._core.daemon_threads import DaemonThread
+from informer._core.concurrency.daemon_threads import DaemonThread
 from informer.resources import PODS
 from tests.blocking.support import Calls, eventually, pod, touch, wait_for_ctrl_c
 from tests.processes import SECONDS, interruptible

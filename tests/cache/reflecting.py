@@ -12,9 +12,9 @@ from attrs import Factory, define
 from informer._cache.backoff import Limiter, RetryDelays
 from informer._cache.reflector import Reflector
 from informer._core.errors import ApiError
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._health.metrics import Recorder
 from informer._health.status import ConnectionStatus

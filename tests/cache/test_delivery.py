@@ -11,7 +11,7 @@ import pytest
 from informer import KubeObject, SharedInformer
 from informer._cache.delta_queue import ChangeIterator, DeltaQueue, take_in_thread
 from informer._cache.handlers import SLOW_END_SECONDS, Callbacks, Handler
-from informer._core._aio import BackgroundTasks, TimeSlice
+from informer._core.concurrency.aio import BackgroundTasks, TimeSlice
 from tests.support import Bench, good, obj, short, source
 
 

@@ -8,7 +8,7 @@ from contextvars import Context, ContextVar
 import pytest
 
 from informer import Added, InformerOptions, Removed, SharedInformer, Updated
-from informer._core.daemon_threads import DaemonThread
+from informer._core.concurrency.daemon_threads import DaemonThread
 from tests.processes import SECONDS
 from tests.support import source
 

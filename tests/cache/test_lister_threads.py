@@ -15,7 +15,7 @@ from informer import IncompleteError, InformerError, Item, KubeObject, Quarantin
 from informer._cache.instances import InstanceLister
 from informer._cache.lister import Lister
 from informer._cache.store import Cache
-from informer._models.reader import ModelledObject
+from informer._models.read.reader import ModelledObject
 from tests.support import WIDGETS, Bench, bad, good, names, obj
 
 Event = Item[KubeObject] | Withheld

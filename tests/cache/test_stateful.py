@@ -29,8 +29,8 @@ from informer import (
     Updated,
 )
 from informer._cache.handlers import Handler
+from informer._core.invalid.quarantined import content_of
 from informer._core.objects import same_content
-from informer._core.quarantined import content_of
 from informer.testing import End, FakeApiServer, VirtualTimeLoop
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
 

@@ -398,7 +398,7 @@ async def test_index_added_during_a_relist_is_complete(monkeypatch: pytest.Monke
     """When an index is added to the cache in the middle of a relist, the new index should end up covering every
     relisted object.
     """
-    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer._core.concurrency.aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(f"a{n}", 1, tags=["old"])) for n in range(5)))
     collected = bench.cache.collect()
@@ -751,7 +751,7 @@ async def test_resync_never_delivers_an_outdated_state(monkeypatch: pytest.Monke
     """When objects are updated or deleted while a resync is in progress, handlers should receive those changes, and no
     resync event with the objects' old states.
     """
-    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer._core.concurrency.aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(name)) for name in "abcd"))
     bench.delivered()

@@ -7,7 +7,7 @@ import pytest
 
 from informer import Item
 from informer._cache.state import unchanged
-from informer._core._aio import BackgroundTasks, TimeSlice
+from informer._core.concurrency.aio import BackgroundTasks, TimeSlice
 from tests.support import Bench, bad, by_spec, good, obj
 
 

@@ -11,8 +11,8 @@ import pytest
 
 from informer import FieldCheck, KubeObject, Problem, checks
 from informer._codec import fields
-from informer._core import secret_values
-from informer._core.problems import QUOTES_A_SECRET
+from informer._core.invalid import secret_values
+from informer._core.invalid.problems import QUOTES_A_SECRET
 from informer._degraded.validator import Validator
 from informer.checks import _crd_schema as crd_schema
 from informer.checks import _field_checks as field_checks

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from informer import Resource
-from informer._diagnosis import survey
-from informer._diagnosis.log import MAX_ERRORS
+from informer._cli.diagnosis import survey
+from informer._cli.diagnosis.log import MAX_ERRORS
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, Cli, nodepools_crd, pool
 from tests.support import PODS

@@ -10,7 +10,7 @@ import pytest
 from attrs import evolve
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer.controller._writes.send.writer import Writer
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS

@@ -364,7 +364,7 @@ async def test_long_resync_delivers_no_outdated_state(
     """When objects change in the middle of a resync, the informer should never deliver an older state of an object
     after a newer one.
     """
-    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
+    monkeypatch.setattr("informer._core.concurrency.aio.TimeSlice.expired", lambda _: True)  # a slice for each object
     for number in range(20):
         source.create(f"p{number:02}")
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))

@@ -11,7 +11,7 @@ import pytest
 from eviction import Deadline
 from informer import ApiError, IncompleteError, checks
 from informer.controller import Backoff, Requeue, RetryError, TerminalError
-from informer.controller._urgent_queue import UrgentQueue
+from informer.controller._queue.urgent_queue import UrgentQueue
 from informer.testing import now
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, website
 

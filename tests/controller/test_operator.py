@@ -14,7 +14,7 @@ from kubernetes_asyncio.client import CoreV1Api
 
 from informer import KubeObject, Lister
 from informer.controller import Backoff, Condition, Context, Manager, NotLeaderError, Singleton
-from informer.controller._run import SEEN_SECONDS
+from informer.controller._reconcile.reconcile_task import SEEN_SECONDS
 from informer.testing import FakeApiServer, StatusError, faults, match, run
 from informer.testing._deployment import LEASES, FakeDeployment
 from tests.controller.operating import CONFIG_MAPS, SECRETS, WEBSITES, website

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions, checks
 from informer.controller import Manager, Requeue, RetryError, TerminalError
-from informer.controller import _stuck as stuck
+from informer.controller._reporting import stuck
 from informer.testing import faults, match, now
 from tests.controller.managing import Calls, managing, named
 from tests.controller.operating import EVENTS, WEBSITES, operating, website

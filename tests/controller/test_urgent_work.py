@@ -6,7 +6,7 @@ import pytest
 
 from eviction import Deadline
 from informer.controller import Backoff, Requeue, RetryError
-from informer.controller._urgent_queue import UrgentQueue
+from informer.controller._queue.urgent_queue import UrgentQueue
 from informer.testing import now
 from tests.controller.managing import named
 from tests.controller.operating import WEBSITES, operating

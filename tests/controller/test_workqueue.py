@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from eviction import Requeue
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer.controller import Backoff, WorkItem, WorkQueue
-from informer.controller import _workqueue as workqueue
+from informer.controller._queue import workqueue
 
 pytestmark = pytest.mark.coarse_too
 

@@ -12,7 +12,7 @@ import pytest
 
 from informer._core import errors
 from informer._core.errors import ApiError
-from informer._core.problems import Problem
+from informer._core.invalid.problems import Problem
 from tests.support import bad, obj
 
 TOO_LARGE = "Too large resource version"

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from informer import KubeObject, Problem, Resource, checks
-from informer._core import fix_commands
+from informer._core.invalid import fix_commands
 from informer.checks._by_name import CheckOption
 from tests.core.test_fix_commands import DRAIN, Shell, entry, new_values, shell
 

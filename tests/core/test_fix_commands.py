@@ -14,11 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from informer import checks
-from informer._core import fix_commands
+from informer._core.invalid import fix_commands
+from informer._core.invalid.problems import Path as FieldPath
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.problems import Path as FieldPath
-from informer._core.problems import Problem
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from tests import patches
 from tests.processes import CHILD_SECONDS

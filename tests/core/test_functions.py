@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from informer import Quarantine
-from informer._core.functions import is_asynchronous
+from informer._core.arguments import is_asynchronous
 
 
 async def coroutine() -> None: ...

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, InformerFactory, Resource, SharedInformer, checks
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer._core import logs
 from informer.controller import LeaderElector, Manager, TerminalError
 from informer.testing import FakeApiServer, faults, match

@@ -11,7 +11,7 @@ from contextvars import ContextVar
 import pytest
 
 from informer import InformerError
-from informer._core.loop_thread import LoopThread
+from informer._core.concurrency.loop_thread import LoopThread
 from tests.processes import SECONDS, interruptible
 
 

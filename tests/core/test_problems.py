@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer._core.errors import ContentNotKeptError, InformerError, QuarantinedError
+from informer._core.invalid.problems import Problem, excerpt, path_text
+from informer._core.invalid.quarantined import QuarantinedObject, content_of
 from informer._core.objects import KubeObject, ObjectMeta
-from informer._core.problems import Problem, excerpt, path_text
-from informer._core.quarantined import QuarantinedObject, content_of
 from informer._core.resource import Resource
 from informer.checks import FieldCheck
 

@@ -6,7 +6,7 @@ import pytest
 from attrs import evolve
 
 from informer import Problem
-from informer._core.problems import MORE_PROBLEMS
+from informer._core.invalid.problems import MORE_PROBLEMS
 
 AMOUNTS = ["1", "1d", "1d12h30m", "10 minutes", "1 hour and 30 minutes", "500 m", "1,5Gi", "10\u00a0Gi", "-5%", "10 µs"]
 TIMES = [

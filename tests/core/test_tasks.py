@@ -1,4 +1,4 @@
-"""`informer._core.tasks`: the library behaves the same under any task factory."""
+"""`informer._core.concurrency.tasks`: the library behaves the same under any task factory."""
 
 import asyncio
 import gc
@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from informer import InformerFactory, KubeObject
-from informer._core.tasks import QuietTask, TaskGroup, create_task
+from informer._core.concurrency.tasks import QuietTask, TaskGroup, create_task
 from informer.controller import Context, LeaderElector
 from informer.testing import FakeApiServer
 from informer.testing.faults import NoAnswer, match

@@ -10,11 +10,11 @@ from attrs import frozen
 
 from informer import DegradedListerWatcher, ListOptions, Metadata, Problem, Quarantine, WatchOptions, checks, scan
 from informer._core.errors import AnswerTooLargeError
-from informer._core.quarantined import content_of
+from informer._core.invalid.quarantined import content_of
 from informer._degraded.quarantine_log import QuarantineLog
 from informer._degraded.validator import Validator
 from informer._listerwatcher import activity
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.degraded.support import WIDGETS, Scripted, bad, widget
 
 CHECKS = [checks.duration("spec.drainTimeout")]

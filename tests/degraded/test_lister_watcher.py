@@ -10,8 +10,8 @@ from attrs import evolve, frozen
 
 from informer import checks
 from informer._core.errors import ApiError, TooManyBadObjectsError
+from informer._core.invalid.problems import Problem
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem
 from informer._core.resource import Resource
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine
@@ -675,7 +675,9 @@ async def test_slow_page_yields_to_the_event_loop(monkeypatch):
     clock = [0.0]
     monkeypatch.setattr(
         "informer._listerwatcher.paging.TimeSlice",
-        functools.partial(__import__("informer._core._aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]),
+        functools.partial(
+            __import__("informer._core.concurrency.aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]
+        ),
     )
     task = asyncio.create_task(other())
     await asyncio.sleep(0)

@@ -16,7 +16,7 @@ from informer import (
     TooManyBadObjectsError,
     checks,
 )
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer.testing import FakeListerWatcher
 from tests.degraded.support import Scripted, bad, receive, widget
 from tests.support import WIDGETS

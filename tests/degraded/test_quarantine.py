@@ -9,9 +9,9 @@ import pytest
 
 from informer import checks
 from informer._core.errors import ContentNotKeptError
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import content_of
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem
-from informer._core.quarantined import content_of
 from informer._core.resource import Resource
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.quarantine import Quarantine

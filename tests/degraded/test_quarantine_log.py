@@ -7,9 +7,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import ObjectMeta
-from informer._core.problems import Problem
-from informer._core.quarantined import QuarantinedObject
 from informer._degraded.quarantine_log import QuarantineLog
 from tests.support import WIDGETS
 

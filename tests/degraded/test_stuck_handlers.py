@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from informer import InformerOptions, Quarantined, SharedInformer
-from informer._core.quarantined import content_of
+from informer._core.invalid.quarantined import content_of
 from informer.testing import FakeListerWatcher
 from tests.bench.growth_cases import INVALID, checked
 from tests.support import WIDGETS

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from informer import checks
+from informer._core.invalid.problems import Problem
+from informer._core.invalid.quarantined import summarize_safely
 from informer._core.objects import KubeObject
-from informer._core.problems import Problem
-from informer._core.quarantined import summarize_safely
 from informer._core.resource import Resource
 from informer._degraded.lister_watcher import DegradedListerWatcher
 from informer._degraded.validator import Validator

@@ -8,9 +8,9 @@ import tracemalloc
 
 import pytest
 
-from informer._diagnosis import decoders
-from informer._diagnosis.clues import Clues
-from informer._diagnosis.log import MAX_ERRORS, MAX_LINE, Log
+from informer._cli.diagnosis import decoders
+from informer._cli.diagnosis.clues import Clues
+from informer._cli.diagnosis.log import MAX_ERRORS, MAX_LINE, Log
 
 LIST = "failed to list *v1.Shop: "
 SHOP = {"kind": "Shop", "version": "v1"}

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, Resource
-from informer._core.problems import Path
-from informer._diagnosis import decoders
-from informer._diagnosis.evidence import About
-from informer._diagnosis.survey import Survey, diagnose
+from informer._cli.diagnosis import decoders
+from informer._cli.diagnosis.evidence import About
+from informer._cli.diagnosis.survey import Survey, diagnose
+from informer._core.invalid.problems import Path
 from informer.testing import FakeApiServer
 from tests.docs.pages import ROOT
 

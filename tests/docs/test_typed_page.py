@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from informer import InformerFactory
-from informer._models.reader import UnfitError
+from informer._models.read.reader import UnfitError
 from informer.testing import FakeApiServer
 from tests.controller.operating import WEBSITES
 from tests.docs.pages import page

@@ -14,7 +14,7 @@ async def test_health_shows_the_first_list_when_wait_for_sync_returns(monkeypatc
     """When the first list fails once and then succeeds on a busy machine, the health, the probes and the metrics should
     show that success as soon as `wait_for_sync` returns.
     """
-    monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer._core.concurrency.aio.TimeSlice.expired", lambda _self: True)
     registry, scopes = CollectorRegistry(), namespaces or [""]
     options = InformerOptions(registry=registry, initial_list=initial_list)
 

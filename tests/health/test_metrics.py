@@ -6,7 +6,7 @@ import pytest
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
 
 from informer import ApiError, InformerOptions, KubeObject, Lister, SharedInformer
-from informer._core._aio import BackgroundTasks
+from informer._core.concurrency.aio import BackgroundTasks
 from informer._health.metrics import Recorder, observe
 from informer._informers.runtime import InformerRuntime
 from tests.support import degraded, source

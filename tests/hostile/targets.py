@@ -6,8 +6,8 @@ from functools import partial
 from informer._client.lister_watcher import ApiListerWatcher
 from informer._codec import brackets, raw_json
 from informer._core.errors import ApiError
-from informer._core.fix_commands import pointer
-from informer._core.problems import excerpt
+from informer._core.invalid.fix_commands import pointer
+from informer._core.invalid.problems import excerpt
 from informer._listerwatcher.protocol import ListOptions, WatchOptions
 from informer.testing._virtual import run
 from tests.hostile.bytes import Client

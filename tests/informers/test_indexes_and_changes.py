@@ -20,7 +20,7 @@ from informer import (
     SyncError,
     WatchOptions,
 )
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer.testing import FakeApiServer
 from tests.informers.failing import HOUR, Bug, assert_no_leaked_tasks, crash_after
 from tests.support import WIDGETS, Replay, by_spec, gone, good, names, obj, short, source

@@ -534,7 +534,7 @@ async def test_yielding_to_other_tasks_does_not_delay_a_single_event(monkeypatch
 
     async def until_called(*, expired: bool) -> int:
         nonlocal turns
-        monkeypatch.setattr("informer._core._aio.TimeSlice.expired", lambda _self: expired)
+        monkeypatch.setattr("informer._core.concurrency.aio.TimeSlice.expired", lambda _self: expired)
         turns = 0
         called.clear()
         fake.update("a", {"expired": expired})

@@ -26,7 +26,7 @@ from informer import (
     StreamBrokenError,
     checks,
 )
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from informer.testing import FakeListerWatcher
 from tests.degraded.support import receive
 from tests.support import WIDGETS, Replay, names, short

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from informer import InformerError, ListWatch, Resource, SharedInformer
-from informer._core._aio import TimeSlice
+from informer._core.concurrency.aio import TimeSlice
 from tests.docs.pages import program
 
 HOSTS = Resource("inventory.test", "v1", "hosts", namespaced=False)

@@ -21,8 +21,8 @@ import msgspec
 import pytest
 
 from informer import Duration, Quantity
-from informer._core.problems import Path
-from informer._models.classes import camel
+from informer._core.invalid.problems import Path
+from informer._models.introspection.classes import camel
 
 LIBRARIES = ["pydantic", "pydantic dataclass", "msgspec", "attrs"]
 T = TypeVar("T")

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from informer import KubeObject, Problem, Resource
-from informer._models.classes import camel
-from informer._models.reader import Reader, UnfitError
+from informer._models.introspection.classes import camel
+from informer._models.read.reader import Reader, UnfitError
 
 THINGS = Resource("example.test", "v1", "things", kind="Thing")
 REQUIRED = object()

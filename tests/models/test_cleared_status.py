@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypedDict
 import msgspec
 import pytest
 
-from informer._models.classes import camel
+from informer._models.introspection.classes import camel
 from tests.controller.operating import WEBSITES
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import reconciled_status

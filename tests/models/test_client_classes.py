@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 import pytest
 
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.models.reading import THINGS, named, thing
 
 # Between them, these have every attribute that a client stores under another name, such as `_exec` and `_from`.

@@ -16,13 +16,15 @@ import attrs
 import pytest
 
 from informer import Duration, KubeObject, Problem, Quantity
-from informer._core.constant_reasons import is_constant
+from informer._core.redaction.constant_reasons import is_constant
 from informer._degraded.validator import PrivateDecoder, Validator
-from informer._models import class_shape, decode_errors, keys, reader, spelling
+from informer._models.builders import class_shape, keys
 from informer._models.pydantic import nodes
 from informer._models.pydantic import spelling as pydantic_spelling
 from informer._models.pydantic.models import PydanticShape
-from informer._models.reader import Reader
+from informer._models.read import reader
+from informer._models.read.reader import Reader
+from informer._models.reasons import decode_errors, spelling
 from tests.bench import growth_decoders
 from tests.bench import growth_models as jobs
 from tests.bench.growth_models import Branch, Twig, holding, wide

@@ -27,7 +27,7 @@ import pytest
 from msgspec import Meta
 
 from informer import Duration, InformerFactory, KubeObject, Quantity
-from informer._models.reader import Reader, UnfitError
+from informer._models.read.reader import Reader, UnfitError
 from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read, thing
 

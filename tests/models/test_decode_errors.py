@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from informer._models.decode_errors import problems_of
+from informer._models.reasons.decode_errors import problems_of
 from tests.models.reading import REQUIRED, make
 
 

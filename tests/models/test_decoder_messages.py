@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from informer import Problem
-from informer._models.decode_errors import problems_of
+from informer._models.reasons.decode_errors import problems_of
 
 
 def decoded(decode: Any, value: Any, *, again: bool = False) -> list[Problem]:

@@ -8,7 +8,7 @@ import attrs
 import msgspec
 import pytest
 
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.models.reading import THINGS, named, read
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from typing import Annotated, Never, NoReturn, ReadOnly, TypedDict
 import pytest
 
 from informer import InformerFactory
-from informer._models.reader import Reader, UnfitError
+from informer._models.read.reader import Reader, UnfitError
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read, thing
 
 pydantic = pytest.importorskip("pydantic")

@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from informer import Duration, Metadata
-from informer._models import class_shape
-from informer._models.fast_path import MAX_IGNORED_KEYS
+from informer._models.builders import class_shape
 from informer._models.pydantic import input as pydantic_input
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
+from informer._models.shapes.fast_path import MAX_IGNORED_KEYS
 from tests.models.reading import REQUIRED, THINGS, each_library, make, thing
 
 

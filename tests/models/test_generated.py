@@ -15,9 +15,9 @@ from typing import Any, Literal, NamedTuple, Optional
 import pytest
 
 from informer import Duration, Quantity
-from informer._core.problems import Path
-from informer._models.classes import camel
-from informer._models.reader import Reader, UnfitError
+from informer._core.invalid.problems import Path
+from informer._models.introspection.classes import camel
+from informer._models.read.reader import Reader, UnfitError
 from tests.models.reading import LIBRARIES, REQUIRED, THINGS, make, thing
 
 INSTALLED = [library for library in LIBRARIES if library == "dataclass" or find_spec(library)]

@@ -20,7 +20,7 @@ import msgspec
 import pytest
 
 from informer import Duration, KubeObject, Metadata, Quantity, Resource
-from informer._models.reader import Reader, UnfitError
+from informer._models.read.reader import Reader, UnfitError
 from tests.models.reading import REQUIRED, THINGS, each_library, make, named, problems, read, thing
 
 T = TypeVar("T")

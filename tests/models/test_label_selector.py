@@ -6,7 +6,7 @@ import pickle
 import pytest
 
 from informer import InformerFactory, InformerOptions, LabelSelector, checks
-from informer._core.quarantined import summarize_safely
+from informer._core.invalid.quarantined import summarize_safely
 from tests.controller.operating import WEBSITES, website
 from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, each_library, make, problems, read

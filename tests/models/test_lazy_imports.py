@@ -6,7 +6,7 @@ import types
 
 import pytest
 
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.models.reading import THINGS, named, read
 
 HEADER = """

@@ -8,7 +8,7 @@ from typing import NamedTuple, Self
 import pytest
 
 from informer import Duration, Quantity
-from informer._models.leaves import leaf_type
+from informer._models.values.leaves import leaf_type
 from informer.checks import FieldCheck
 from tests.models.reading import REQUIRED, each_library, make, named, problems, read
 from tests.models.writing import reconciled_status, written_back

@@ -16,9 +16,9 @@ import pytest
 from attrs import validators as v
 
 from informer import Duration, InformerFactory, InformerOptions, Quantity, safe_reason
-from informer._core import fix_values
-from informer._core.quarantined import summarize_safely
-from informer._models.decode_errors import problems_of
+from informer._core.invalid import fix_values
+from informer._core.invalid.quarantined import summarize_safely
+from informer._models.reasons.decode_errors import problems_of
 from informer.resources import SECRETS
 from tests.models.reading import REQUIRED, make, problems
 

@@ -5,7 +5,7 @@ from typing import Any
 import attrs
 import pytest
 
-from informer._models.list_items import pair_items
+from informer._models.write.list_items import pair_items
 from tests.models.editing import edited
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import written_back

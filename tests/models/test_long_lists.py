@@ -5,7 +5,7 @@ from typing import TypedDict
 
 import pytest
 
-from informer._models import list_items
+from informer._models.write import list_items
 from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import written_back

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from informer import KubeObject
-from informer._core.problems import Path
-from informer._models.reader import Reader
+from informer._core.invalid.problems import Path
+from informer._models.read.reader import Reader
 from informer.controller._writes.encode.instances import InstanceWriter, ReconciledModel, StoredObject
 from informer.testing._apiserver.patches import merge_patch
 from tests.models.classes import LIBRARIES, Classes

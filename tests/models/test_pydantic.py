@@ -9,7 +9,7 @@ import pytest
 
 from informer import Duration, Metadata
 from informer._models.pydantic import schemas as pydantic_schemas
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from informer import KubeObject, Metadata
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.controller.operating import WEBSITES
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read
 from tests.models.test_client_classes import client_of, deserialize, state

@@ -8,7 +8,7 @@ from typing import Annotated, Any, TypedDict
 import pytest
 
 from informer import Duration
-from informer._models.pydantic.json import dump
+from informer._models.write.pydantic_json import dump
 from tests.models.editing import edited
 from tests.models.reading import REQUIRED, make
 
@@ -153,7 +153,7 @@ def test_secrets_of_items_that_are_sorted_by_their_written_duration():
 
 def test_lists_are_not_compared_without_a_serializer(monkeypatch):
     """When a class with secrets has no serializer, it should not compare the order of its lists in the two modes."""
-    monkeypatch.setattr("informer._models.pydantic.secrets.may_be_reordered", lambda *_: pytest.fail("compared"))
+    monkeypatch.setattr("informer._models.write.pydantic_secrets.may_be_reordered", lambda *_: pytest.fail("compared"))
     cls = make("pydantic", items=(list[Database], REQUIRED))
     written = dump(cls(items=[Database(host=host, password=host) for host in "ab"]), exclude_none=False, is_read=False)
     assert [one["password"] for one in written["items"]] == ["a", "b"]

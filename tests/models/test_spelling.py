@@ -9,7 +9,7 @@ import attrs
 import pytest
 
 from informer import Duration, InformerFactory
-from informer._models.reader import Reader, UnfitError
+from informer._models.read.reader import Reader, UnfitError
 from tests.controller.operating import CONFIG_MAPS, WEBSITES
 from tests.models.reading import LIBRARIES, REQUIRED, THINGS, make, named, problems, read, thing
 from tests.models.writing import reconciled, run, written_back

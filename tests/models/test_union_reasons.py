@@ -7,7 +7,7 @@ import pytest
 from msgspec import Meta
 
 from informer import Duration
-from informer._models.shapes import Plain
+from informer._models.shapes.base import Plain
 from tests.models.reading import REQUIRED, each_library, make, problems
 
 PERCENT = "^(100|[1-9]?[0-9])%$"

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from eviction import Deadline
 from informer import Duration, Metadata, Quantity, checks
-from informer._models.reader import Reader, UnfitError
+from informer._models.read.reader import Reader, UnfitError
 from tests.models.reading import LIBRARIES, REQUIRED, THINGS, each_library, make, read, thing
 
 DATA = Path(__file__).parents[1] / "data"

@@ -11,9 +11,10 @@ import msgspec
 import pytest
 
 from informer import Quantity
-from informer._core.constant_reasons import is_constant
-from informer._models import collisions, work
-from informer._models.class_shape import ClassShape
+from informer._core.redaction.constant_reasons import is_constant
+from informer._models import work
+from informer._models.builders.class_shape import ClassShape
+from informer._models.read import collisions
 from tests.bench.growth_models import Branch, Twig, holding, wide
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.test_cost import problems, spying, validator

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from informer import Duration
-from informer._models.list_items import pair_items
+from informer._models.write.list_items import pair_items
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, writes
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled, reconciled_status, written_back, written_spec, written_status

@@ -19,7 +19,7 @@ from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, Refusa
 from informer import SharedInformer
 from informer._cache.backoff import RetryDelays
 from informer._health.metrics import observe
-from informer.controller._metrics import ControllerMetrics, Gauges, count_leader, write_counter
+from informer.controller._reporting.metrics import ControllerMetrics, Gauges, count_leader, write_counter
 from informer.testing import FakeListerWatcher
 from tests.processes import CHILD_SECONDS
 from tests.support import WIDGETS

@@ -14,7 +14,7 @@ from kubernetes_asyncio.client import ApiException
 
 from eviction._drains.objects import NODES, PODS
 from informer import Resource
-from informer._core.tasks import TaskGroup
+from informer._core.concurrency.tasks import TaskGroup
 from informer.testing.eviction import BUDGETS
 from tests.real.clusters import Cluster, wait_until
 

@@ -7,7 +7,7 @@ import pytest
 
 from eviction import NodeProgress, drain
 from informer import Resource
-from informer._core.tasks import TaskGroup
+from informer._core.concurrency.tasks import TaskGroup
 from informer.testing.eviction import BUDGETS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.draining import Pool, record

@@ -8,8 +8,8 @@ import uuid
 import pytest
 
 from informer import Resource, resources
+from informer._client.adapters.api_client import find_api_client
 from informer._client.discovery import Discovery
-from informer._client.http.api_client import find_api_client
 from informer.testing import FakeApiServer
 from tests.crds import crd
 from tests.real.clusters import CRDS

@@ -19,9 +19,9 @@ import msgspec
 import pytest
 
 from informer import ApiListerWatcher, Duration, Quantity, checks, scan
-from informer._core import fix_commands
-from informer._core.problems import Path, Problem
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid import fix_commands
+from informer._core.invalid.problems import Path, Problem
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer.checks._by_name import CheckOption
 from tests.clients import CLIENTS
 from tests.real.clusters import Cluster

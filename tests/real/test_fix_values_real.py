@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, checks, scan
-from informer._core import fix_commands
+from informer._core.invalid import fix_commands
 from informer.checks._by_name import CheckOption
 from informer.resources import CONFIG_MAPS, DEPLOYMENTS
 from tests.real.clusters import Cluster, wait_until

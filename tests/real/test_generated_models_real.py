@@ -19,8 +19,8 @@ import yaml
 from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions, Resource
-from informer._core.problems import Path as Place
-from informer._models.spelling import fold
+from informer._core.invalid.problems import Path as Place
+from informer._models.reasons.spelling import fold
 from informer.controller import Context, Manager
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, shared_files
 

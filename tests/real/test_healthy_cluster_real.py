@@ -21,8 +21,8 @@ import yaml
 from kubernetes_asyncio.client import ApiException
 
 from informer import Resource
+from informer._cli.diagnosis.log import Log
 from informer._cli.main import main
-from informer._diagnosis.log import Log
 from tests.diagnosis.test_decoders import ERRORS
 from tests.real.clusters import Cluster, shared_files
 from tests.real.servers import OwnServer, own_server

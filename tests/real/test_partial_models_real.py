@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from informer import KubeObject
-from informer._models.reader import Reader
-from informer._models.spelling import fold, is_typo
+from informer._models.read.reader import Reader
+from informer._models.reasons.spelling import fold, is_typo
 from tests.models.reading import THINGS
 from tests.real.test_generated_models_real import KINDS, generated, published, value_of, without_rules
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from informer import ApiListerWatcher, Resource, checks, scan
-from informer._core import fix_commands
+from informer._core.invalid import fix_commands
 from informer.controller._writes.record.fights import WriteFight
 from informer.resources import NETWORK_POLICIES, PODS, ROLES
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS

@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from eviction import Requeue
 from informer import InformerOptions, Metadata, Resource
-from informer._models.quantity_fields import quantity_keys
+from informer._models.introspection.quantity_fields import quantity_keys
 from informer.controller import Manager
 from tests.models.reading import REQUIRED, make
 from tests.real.clusters import GIVE_UP_SECONDS

@@ -3,8 +3,8 @@
 import pytest
 
 from informer import resources
+from informer._client.adapters.api_client import find_api_client
 from informer._client.discovery import CRDS, Discovery
-from informer._client.http.api_client import find_api_client
 from tests.docs.pages import page, tables
 from tests.real.clusters import Cluster
 

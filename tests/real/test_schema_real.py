@@ -11,7 +11,7 @@ import yaml
 from kubernetes_asyncio.client import ApiException
 
 from informer import ApiListerWatcher, KubeObject, Resource, checks, scan
-from informer._core.problems import path_text
+from informer._core.invalid.problems import path_text
 from tests.checks.schema_cases import CASES, SPEC_SCHEMA
 from tests.checks.schema_cases import crd as crd_with
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, NODEPOOLS, Cluster, shared_files

@@ -15,7 +15,7 @@ from informer import (
     NotFollowedError,
     Resource,
 )
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer._client.optional import OptionalListerWatcher
 from informer._health.status import NOT_INSTALLED
 from tests.controller.managing import Calls, managing, named

@@ -24,7 +24,7 @@ from informer import (
     checks,
     scan,
 )
-from informer._core.quarantined import content_of
+from informer._core.invalid.quarantined import content_of
 from informer.testing import End, FakeApiServer, faults, match
 from informer.testing.faults import Fault, Script
 

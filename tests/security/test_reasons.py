@@ -13,7 +13,7 @@ import pytest
 
 from informer import ApiListerWatcher, FieldCheck, InformerFactory, KubeObject, Problem, Resource, checks, scan
 from informer._degraded.validator import Validator
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.testing import FakeApiServer
 from tests.models.reading import REQUIRED, make
 

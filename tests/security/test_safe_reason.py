@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from informer import FieldCheck, KubeObject, Problem, safe_reason
-from informer._core import constant_reasons
-from informer._core.quarantined import summarize_safely
+from informer._core.invalid.quarantined import summarize_safely
+from informer._core.redaction import constant_reasons
 from informer._degraded.validator import Validator
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, website

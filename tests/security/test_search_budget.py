@@ -6,9 +6,9 @@ import pytest
 import yaml
 
 from informer import Problem, checks, safe_reason
-from informer._core.credential_patterns import mask_credentials
-from informer._core.problems import QUOTES_A_SECRET
-from informer._core.secret_values import without_secrets
+from informer._core.invalid.problems import QUOTES_A_SECRET
+from informer._core.invalid.secret_values import without_secrets
+from informer._core.redaction.credential_patterns import mask_credentials
 from informer._core.work_budget import NOT_SEARCHED
 from tests.bench.growth_cases import dangling_backends, long_names
 from tests.test_growth import Lines
@@ -189,7 +189,7 @@ def test_only_the_beginning_of_a_long_reason_is_searched(monkeypatch):
     """When a reason quotes a huge list, it should search little of it for credentials, and still state its length."""
     searched = []
     monkeypatch.setattr(
-        "informer._core.problems.mask_credentials", lambda text: searched.append(text) or mask_credentials(text)
+        "informer._core.invalid.problems.mask_credentials", lambda text: searched.append(text) or mask_credentials(text)
     )
     reason = f"canary is not in {['web'] * 200_000}"
     assert Problem((), "", reason).reason == f"{reason[:400]}... ({len(reason)} characters)"
@@ -213,7 +213,7 @@ def test_key_above_many_secrets_is_examined_once(monkeypatch):
     """When thousands of declared secrets lie below one key, it should not examine that key for each of them."""
     examined = []
     problem = Problem(("spec", "users", 7, "pin"), "1234", "is too short")
-    monkeypatch.setattr("informer._core.problems.may_quote_key", lambda key: examined.append(key) or True)
+    monkeypatch.setattr("informer._core.invalid.problems.may_quote_key", lambda key: examined.append(key) or True)
     (concealed,) = without_secrets([problem], [(("spec", "users", n, "pin"), 1234) for n in range(5000)])
     assert concealed.value == "***"
     assert 0 < examined.count("users") < 5

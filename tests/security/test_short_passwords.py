@@ -9,7 +9,7 @@ import pytest
 
 from informer import Duration, KubeObject, checks
 from informer._degraded.validator import Validator
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from tests.checks.schema_cases import crd
 from tests.models.reading import REQUIRED, each_library, make
 

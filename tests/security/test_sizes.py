@@ -27,7 +27,7 @@ from informer import (
     checks,
 )
 from informer._client.http import single_request
-from informer._core.quarantined import content_of
+from informer._core.invalid.quarantined import content_of
 from informer.testing import End, FakeApiServer, faults, match
 from tests.sending import request
 from tests.support import PODS

@@ -6,8 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from informer._core.errors import ApiError
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, ObjectMeta
-from informer._core.quarantined import QuarantinedObject
 from informer._listerwatcher.protocol import (
     Bookmark,
     Deleted,

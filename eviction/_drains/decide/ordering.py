@@ -12,7 +12,7 @@ from typing import Final
 
 from eviction._drains.decide.node_state import NodeState
 from eviction._drains.decide.pod_state import LEAVING, Order, PodState
-from informer._core.timers import EARLY
+from informer._core.concurrency.timers import EARLY
 
 _REMOVAL_SECONDS: Final = 5.0
 """The time to allow after a grace period for the kubelet to kill and remove a pod, and for the drain to notice."""

@@ -9,7 +9,7 @@ from eviction._drains.decide.options import DrainOptions
 from eviction._drains.decide.ordering import waiting_for_others
 from eviction._drains.decide.pod_state import LEAVING, PodState, State
 from eviction._drains.progress import Block, BlockReason, NodeProgress, with_blocks
-from informer._core.timers import EARLY
+from informer._core.concurrency.timers import EARLY
 
 _GOES_LAST: Final = Block(BlockReason.HELD_BACK, "goes last, when the other pods are gone")
 _MAY_BE_RUNNING: Final = "pods may still be running"

@@ -11,7 +11,7 @@ from yarl import URL
 from informer._client.connection.borrowed_route import BlockingClient, TlsSettings, read_route
 from informer._client.connection.errors import ConfigError, config_error
 from informer._client.connection.identity import Credentials
-from informer._core.tasks import create_task
+from informer._core.concurrency.tasks import create_task
 
 _log = logging.getLogger("informer.api")
 

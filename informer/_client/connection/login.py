@@ -19,7 +19,7 @@ from informer._client.connection.kubeconfig import Cluster, Kubeconfig, KubeCont
 from informer._client.connection.tls import Pem, Tls, read_authority
 from informer._client.connection.tokens import claims
 from informer._core import logs
-from informer._core.tasks import create_task
+from informer._core.concurrency.tasks import create_task
 
 _log = logging.getLogger("informer.api")
 

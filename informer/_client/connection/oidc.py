@@ -20,7 +20,7 @@ from informer._client.connection import issuer, token_storage
 from informer._client.connection.errors import ConfigError
 from informer._client.connection.kubeconfig import Kubeconfig, User
 from informer._client.connection.tokens import claims
-from informer._core.tasks import QuietTask
+from informer._core.concurrency.tasks import QuietTask
 
 _log = logging.getLogger("informer.api")
 

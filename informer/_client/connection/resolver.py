@@ -5,7 +5,7 @@ import socket
 
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from informer._core.daemon_threads import ThreadPerJob
+from informer._core.concurrency.daemon_threads import ThreadPerJob
 
 
 class OwnThreadResolver(AbstractResolver):

@@ -23,7 +23,7 @@ from informer._client.http.strict_errors import unknown_fields_in
 from informer._client.http.transport import MalformedResponseError
 from informer._codec import raw_json
 from informer._core.errors import ApiError, describe_response, note_unknown_fields
-from informer._core.quoting import MASK, may_quote_key, unquoted
+from informer._core.redaction.quoting import MASK, may_quote_key, unquoted
 from informer._core.work_budget import NOT_SEARCHED, OverBudgetError
 from informer._listerwatcher import timeouts
 

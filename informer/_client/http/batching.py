@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from informer._client.http.streaming import socket_of, transport_of
-from informer._core._aio import begin_common_slice
+from informer._core.concurrency.aio import begin_common_slice
 
 BUSY_RATE = 200
 """The number of events per second from which a watch is read in batches."""

@@ -7,9 +7,9 @@ from typing import Any
 from attrs import frozen
 lazy import aiohttp
 
-from informer._core.daemon_threads import ThreadPerJob
+from informer._core.concurrency.daemon_threads import ThreadPerJob
+from informer._core.concurrency.loop_thread import abort_connections
 from informer._core.errors import ApiError
-from informer._core.loop_thread import abort_connections
 
 
 @frozen(repr=False)  # No repr, because it holds credentials.

@@ -18,9 +18,9 @@ from attrs import frozen
 
 from informer._client.http.server_messages import without_values
 from informer._codec import raw_json
-from informer._core.masking import MIN_CHARACTERS, is_distinctive, without_word
-from informer._core.problems import Path
-from informer._core.quoting import MASK, may_quote, may_quote_key
+from informer._core.invalid.problems import Path
+from informer._core.redaction.masking import MIN_CHARACTERS, is_distinctive, without_word
+from informer._core.redaction.quoting import MASK, may_quote, may_quote_key
 from informer._core.work_budget import WorkBudget
 
 # An explanation needs these, and they are often too long for `may_quote`.

@@ -19,10 +19,10 @@ from itertools import islice
 from msgspec.structs import replace
 
 from informer._codec.raw_json import MAX_CAUSES, Status
-from informer._core.credential_patterns import mask_url_tokens
 from informer._core.errors import hide_credentials
-from informer._core.masking import MIN_CHARACTERS
-from informer._core.quoting import MASK, may_be_password, may_quote, may_quote_key, placeholder, unquoted
+from informer._core.redaction.credential_patterns import mask_url_tokens
+from informer._core.redaction.masking import MIN_CHARACTERS
+from informer._core.redaction.quoting import MASK, may_be_password, may_quote, may_quote_key, placeholder, unquoted
 from informer._core.work_budget import WorkBudget
 
 NOT_SHOWN = "(not shown: the resource is sensitive)"

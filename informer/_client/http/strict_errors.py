@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 
 from informer._core.errors import ApiError, unknown_fields_of
-from informer._core.problems import Path
+from informer._core.invalid.problems import Path
 from informer._core.resource import Resource, built_in_kind
 
 _MAX_NAMED_IN_BUILT_IN_KIND = 100

@@ -15,7 +15,7 @@ from typing import Literal
 from attrs import Factory, define
 from msgspec import Raw
 
-from informer._core.problems import Path
+from informer._core.invalid.problems import Path
 
 type Member = str | Literal[0] | None
 """The key of a field, 0 for the items of a list, or None for the values of a map."""

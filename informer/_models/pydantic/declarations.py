@@ -6,8 +6,8 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from informer._models import classes, declarations
-from informer._models.declarations import UnenforcedError
+from informer._models.introspection import classes, declarations
+from informer._models.introspection.declarations import UnenforcedError
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.schemas import PydanticField
 

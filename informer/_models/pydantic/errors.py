@@ -10,15 +10,15 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from informer._codec import fields
-from informer._core.problems import Path, Problem
-from informer._models import limits
-from informer._models.decode_errors import pydantic_errors, pydantic_message
-from informer._models.expected import MISSING, UNSPECIFIED, LazyProblem
+from informer._core.invalid.problems import Path, Problem
 from informer._models.pydantic.nodes import Node, tree_of
 from informer._models.pydantic.spelling import SeenKeysByPosition
-from informer._models.pydantic.types import is_from_our_parser
-from informer._models.shapes import split_array
-from informer._models.spelling import missing_field
+from informer._models.reasons import limits
+from informer._models.reasons.decode_errors import pydantic_errors, pydantic_message
+from informer._models.reasons.expected import MISSING, UNSPECIFIED, LazyProblem
+from informer._models.reasons.spelling import missing_field
+from informer._models.shapes.base import split_array
+from informer._models.values.pydantic_types import is_from_our_parser
 
 type ErrorDetails = Mapping[str, Any]
 """One entry of `ValidationError.errors()`."""

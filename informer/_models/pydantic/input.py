@@ -19,17 +19,17 @@ import msgspec
 from attrs import Factory, define
 from msgspec import Raw
 
-from informer._core.problems import MAX_PROBLEMS, Path, Problem
+from informer._core.invalid.problems import MAX_PROBLEMS, Path, Problem
 from informer._core.work_budget import WorkBudget
 from informer._models import work
-from informer._models.expected import object_problem
-from informer._models.fast_path import RAW_NULL
 from informer._models.pydantic.attempts import STEPS_PER_ERROR, steps_to_copy
 from informer._models.pydantic.nodes import Node
 from informer._models.pydantic.precheck import Precheck
 from informer._models.pydantic.spelling import SeenKeysByPosition
-from informer._models.shapes import split_array, split_object
-from informer._models.spelling import missed_key
+from informer._models.reasons.expected import object_problem
+from informer._models.reasons.spelling import missed_key
+from informer._models.shapes.base import split_array, split_object
+from informer._models.shapes.fast_path import RAW_NULL
 
 MAX_SUSPECTS = 3 * MAX_PROBLEMS
 """How many possibly coerced values are checked. Each is compared with each error, so the cost is quadratic."""

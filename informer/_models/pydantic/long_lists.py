@@ -10,11 +10,11 @@ from itertools import islice
 import msgspec
 from msgspec import Raw
 
-from informer._core.problems import MAX_PROBLEMS
-from informer._models.fast_path import RAW_NULL
-from informer._models.leaves import LeafType
+from informer._core.invalid.problems import MAX_PROBLEMS
 from informer._models.pydantic.nodes import Node
-from informer._models.shapes import split_array, split_object
+from informer._models.shapes.base import split_array, split_object
+from informer._models.shapes.fast_path import RAW_NULL
+from informer._models.values.leaves import LeafType
 
 MIN_OBJECT_BYTES = 300_000
 """A smaller object has too few items for this to matter."""

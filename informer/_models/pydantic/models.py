@@ -22,11 +22,10 @@ from attrs import Factory, define, evolve
 from msgspec import Raw
 
 from informer._codec import fields as json_fields
-from informer._core.problems import MAX_PROBLEMS, Path, first_findings
+from informer._core.invalid.problems import MAX_PROBLEMS, Path, first_findings
 from informer._core.work_budget import OverBudgetError
-from informer._models import decode_errors, work
-from informer._models.classes import camel
-from informer._models.expected import LazyProblem, object_problem
+from informer._models import work
+from informer._models.introspection.classes import camel
 from informer._models.pydantic import long_lists
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.attempts import STEPS_PER_ERROR, count_values
@@ -37,9 +36,11 @@ from informer._models.pydantic.nodes import Node, NodeTree, tree_of
 from informer._models.pydantic.precheck import Precheck
 from informer._models.pydantic.schemas import PydanticField
 from informer._models.pydantic.spelling import SeenKeysByPosition
-from informer._models.shapes import Shape
-from informer._models.spelling import fold, warn_of_timedelta
-from informer._models.tags import Outline, Tag
+from informer._models.reasons import decode_errors
+from informer._models.reasons.expected import LazyProblem, object_problem
+from informer._models.reasons.spelling import fold, warn_of_timedelta
+from informer._models.shapes.base import Shape
+from informer._models.shapes.tags import Outline, Tag
 
 _MAX_ERRORS = 30 * MAX_PROBLEMS  # one problem can stand for the errors of all the branches of a union
 _MAX_BYTES_FOR_MORE_ERRORS = 100_000  # asking strict mode about an invalid object doubles its cost

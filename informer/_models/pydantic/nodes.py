@@ -20,15 +20,15 @@ from uuid import UUID
 
 from attrs import Factory, define
 
-from informer._models import leaves
-from informer._models.expected import LIST, OBJECT, Expected, any_of, of_hint
-from informer._models.limits import Declared, in_core_schema
 from informer._models.pydantic import declarations, times
 from informer._models.pydantic import schemas as pydantic_schemas
 from informer._models.pydantic.attempts import Attempts, Member
 from informer._models.pydantic.schemas import PydanticField, Schema
 from informer._models.pydantic.spelling import SpellingCheck
-from informer._models.pydantic.types import OWN_TYPE
+from informer._models.reasons.expected import LIST, OBJECT, Expected, any_of, of_hint
+from informer._models.reasons.limits import Declared, in_core_schema
+from informer._models.values import leaves
+from informer._models.values.pydantic_types import OWN_TYPE
 
 # The following tables are keyed by the `type` of a core schema.
 _SCALARS: Mapping[str, type] = {

@@ -11,8 +11,8 @@ import msgspec
 from attrs import Factory, define
 from msgspec import Raw
 
-from informer._models.fast_path import MAX_IGNORED_KEYS, can_be_struct_key
 from informer._models.pydantic.nodes import Node
+from informer._models.shapes.fast_path import MAX_IGNORED_KEYS, can_be_struct_key
 
 _ANY_BUT_NULL = (str, int, float, bool, list, dict)
 _ONLY_NULL = type(None)

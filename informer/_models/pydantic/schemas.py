@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 lazy import pydantic
 lazy import pydantic_core
 
-from informer._core.problems import Path
-from informer._models.pydantic.types import OWN_TYPE
+from informer._core.invalid.problems import Path
+from informer._models.values.pydantic_types import OWN_TYPE
 
 type Schema = Mapping[str, Any]
 

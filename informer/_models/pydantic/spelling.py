@@ -6,8 +6,8 @@ from typing import NamedTuple
 from attrs import Factory, define
 from msgspec import Raw
 
-from informer._models.fast_path import RAW_NULL
-from informer._models.spelling import ComparedKeys, fold, is_typo, warn_of_typo
+from informer._models.reasons.spelling import ComparedKeys, fold, is_typo, warn_of_typo
+from informer._models.shapes.fast_path import RAW_NULL
 
 
 class AttributeName(NamedTuple):

@@ -23,14 +23,13 @@ from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer._client.http.transport import CallsApi
 from informer._core import logs
-from informer._core.arguments import require_string
+from informer._core.arguments import as_seconds, require_string
+from informer._core.concurrency.tasks import TaskGroup, create_task
 from informer._core.errors import ApiError
 from informer._core.resource import require_namespace
-from informer._core.seconds import as_seconds
-from informer._core.tasks import TaskGroup, create_task
 from informer.controller._leaderelection.leadership import ElectedLeadership, Leadership, NotLeaderError, exit_process
 from informer.controller._leaderelection.lease import Lease
 from informer.controller._leaderelection.stand_in import StandIn

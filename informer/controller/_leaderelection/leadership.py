@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol
 
+from informer._core.concurrency.timers import EARLY, VirtualTime
 from informer._core.errors import InformerError
-from informer._core.timers import EARLY, VirtualTime
-from informer.controller._leaderelection.blocking import BlockedLoop
+from informer.controller._leaderelection.blocked_loop import BlockedLoop
 from informer.controller._leaderelection.clock import LeaseClock
 from informer.controller._leaderelection.thread_calls import ThreadCalls
 from informer.controller._leaderelection.watchdog import Watchdog

@@ -30,9 +30,9 @@ from collections import defaultdict
 from contextlib import closing
 
 from informer._client.http.direct import DirectClient, Route
+from informer._core.concurrency.loop_thread import threads_are_greenlets
+from informer._core.concurrency.timers import VirtualTime
 from informer._core.errors import ApiError
-from informer._core.loop_thread import threads_are_greenlets
-from informer._core.timers import VirtualTime
 from informer.controller._leaderelection.leadership import ElectedLeadership, log_without_waiting
 from informer.controller._leaderelection.lease import Lease, decode_lease, micro_time
 

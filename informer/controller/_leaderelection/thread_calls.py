@@ -10,7 +10,7 @@ from contextvars import Context, ContextVar
 from functools import partial
 from types import FrameType
 
-from informer._core.tasks import frames_of
+from informer._core.concurrency.tasks import frames_of
 
 _POLL_SECONDS = 0.05
 

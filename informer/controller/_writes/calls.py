@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
+from informer._core.concurrency.tasks import QuietTask
 from informer._core.errors import ApiError
 from informer._core.resource import Resource
-from informer._core.tasks import QuietTask
 from informer._listerwatcher import timeouts
 from informer.controller._failures import is_bug, requested_wait
 from informer.controller._writes.record.history import History

@@ -19,12 +19,12 @@ from attrs import define
 
 from informer._client.http.single_request import request
 from informer._client.http.transport import Transport
+from informer._core.concurrency.tasks import TaskGroup
 from informer._core.errors import ApiError, is_gone
 from informer._core.resource import Resource
-from informer._core.tasks import TaskGroup
 from informer._listerwatcher import timeouts
 from informer.controller._failures import is_namespace_terminating
-from informer.controller._workqueue import Backoff
+from informer.controller._queue.workqueue import Backoff
 
 _log = logging.getLogger("informer.events")
 

@@ -2,10 +2,10 @@
 
 from attrs import Factory, define
 
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
-from informer._models.reader import ModelledObject
+from informer._models.read.reader import ModelledObject
 from informer.controller._writes.states.reads import Reads
 
 

@@ -15,11 +15,11 @@ from typing import Any, NamedTuple
 from attrs import define, evolve
 
 from informer._client.http.transport import Transport
-from informer._core import fix_commands
+from informer._core.invalid import fix_commands
+from informer._core.invalid.problems import KnownBadProblem, Problem, concealed, excerpt
+from informer._core.invalid.quarantined import QuarantinedObject, summarize_safely
 from informer._core.objects import KubeObject
-from informer._core.problems import KnownBadProblem, Problem, concealed, excerpt
-from informer._core.quarantined import QuarantinedObject, summarize_safely
-from informer._core.quoting import MASK
+from informer._core.redaction.quoting import MASK
 from informer._core.resource import Resource
 from informer._degraded.quarantine import Quarantine
 from informer._degraded.transitions import QuarantineChange, Transition

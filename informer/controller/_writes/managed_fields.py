@@ -14,10 +14,10 @@ from typing import Any
 
 from informer._codec.raw_json import decode_json
 from informer._core.errors import ContentNotKeptError
+from informer._core.invalid.problems import path_text
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.problems import path_text
-from informer._core.quarantined import QuarantinedObject
-from informer._core.quoting import MASK, may_quote_key
+from informer._core.redaction.quoting import MASK, may_quote_key
 
 type Path = tuple[str | int, ...]
 """The field names and list indexes that lead to a value in an object."""

@@ -8,10 +8,10 @@ from attrs import Factory, define, field, frozen
 
 from informer._core.arguments import describe_argument
 from informer._core.errors import ApiError
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, make_key
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.controller._writes.calls import Calls
 from informer.controller._writes.event_subject import Subjects
 from informer.controller._writes.managed_fields import is_partial

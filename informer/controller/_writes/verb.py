@@ -13,9 +13,9 @@ from attrs import Factory, define
 
 from informer._client.http.strict_errors import rejects_only_other_fields
 from informer._core.errors import ApiError
+from informer._core.invalid.problems import Path
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer.controller._writes.encode.instance_patch import InstanceBody
 from informer.controller._writes.managed_fields import applied_fields, entries, is_partial, managers_of

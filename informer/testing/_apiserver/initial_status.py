@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from informer._core.resource import Resource
-from informer._models.quantity import Quantity
+from informer._models.values.quantity import Quantity
 
 _NODE_INFO: Final = (
     *("architecture", "bootID", "containerRuntimeVersion", "kernelVersion", "kubeProxyVersion", "kubeletVersion"),

@@ -10,7 +10,7 @@ from typing import Any, Final, get_args, get_origin
 
 from informer._core.resource import Resource, built_in_kind
 from informer._core.structural_schema import ANYTHING, OBJECT_MEMBERS, Schema
-from informer._models.classes import describe, is_generated
+from informer._models.introspection.classes import describe, is_generated
 from informer.checks._crd_schema import version_schema
 from informer.testing._apiserver.encoding import METADATA_MEMBERS
 from informer.testing._apiserver.metadata_rules import OWNER_MEMBERS

@@ -10,7 +10,7 @@ import pytest
 
 import eviction
 from informer import ApiListerWatcher, InformerFactory, blocking, connect
-from informer._client.http.api_client import find_api_client
+from informer._client.adapters.api_client import find_api_client
 from informer.controller import LeaderElector, Manager
 from informer.resources import PODS
 from tests.clients import open_blocking_client

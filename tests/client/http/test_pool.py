@@ -9,8 +9,8 @@ import aiohttp
 import pytest
 
 from informer import ApiError, InformerFactory, Resource, connect
+from informer._client.adapters.api_client import session_of
 from informer._client.http import api_errors
-from informer._client.http.api_client import session_of
 from informer.controller import LeaderElector
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client

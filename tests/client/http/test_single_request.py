@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from informer import ApiError, Resource
-from informer._client.http.api_client import ApiClientTransport
+from informer._client.adapters.api_client import ApiClientTransport
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import open_configured
 from tests.sending import request

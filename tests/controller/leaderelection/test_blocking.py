@@ -13,7 +13,7 @@ from prometheus_client import Summary
 
 from informer import DegradedListerWatcher, InformerFactory, KubeObject, ListOptions
 from informer.controller import Context, LeaderElector, NotLeaderError
-from informer.controller._leaderelection.blocking import BlockedLoop
+from informer.controller._leaderelection.blocked_loop import BlockedLoop
 from informer.testing import FakeApiServer, FakeListerWatcher
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, operating, website
 

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from informer._codec.json_equality import canonical_json
-from informer._models import list_items, work
+from informer._models import work
+from informer._models.write import list_items
 from tests.bench import growth_writes as jobs
 from tests.bench.growth import PeakMemory
 from tests.controller.operating import WEBSITES

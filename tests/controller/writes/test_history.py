@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from informer.controller._workqueue import Backoff
+from informer.controller._queue.workqueue import Backoff
 from informer.controller._writes.record.history import FIGHT_SECONDS, History, WriteRecord
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, website
 from tests.controller.writes.stepping import after_writes, stepping, warnings

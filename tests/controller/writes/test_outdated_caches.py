@@ -8,8 +8,8 @@ import pytest
 
 import eviction
 from informer import ApiError
+from informer._client.adapters.api_client import find_api_client
 from informer._client.announcements import Announcement, announce
-from informer._client.http.api_client import find_api_client
 from informer.testing import FakeApiServer, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, config_map, owning, website
 from tests.controller.writes.stepping import BROKEN, stepping

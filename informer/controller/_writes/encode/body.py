@@ -16,8 +16,8 @@ from informer._core.arguments import wrong_type
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
 from informer._core.versions import is_older
-from informer._models import write_back
-from informer._models.reader import ModelledObject
+from informer._models.read.reader import ModelledObject
+from informer._models.write import write_back
 from informer.controller._writes.encode.instances import InstanceWriter, ReconciledModel, StatusMode, StoredObject
 from informer.controller._writes.encode.json_values import Body
 from informer.controller._writes.reconcile_writer import ReconcileWriter

@@ -13,7 +13,7 @@ from attrs import frozen
 from informer._codec.json_equality import canonical_json
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource
-from informer._models.reader import UnfitError, trial_reader
+from informer._models.read.reader import UnfitError, trial_reader
 from informer.controller._writes.encode.body import fix_micro_times, reconciled_model
 from informer.controller._writes.encode.instances import InstanceWriter, StoredObject
 from informer.controller._writes.noop import merge_patch

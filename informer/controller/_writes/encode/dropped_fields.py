@@ -14,9 +14,9 @@ Lists need none of this, because a patch replaces them as a whole.
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from informer._core.problems import Path
-from informer._models.encoded import Dropped, EncodedInstance, instances_in
-from informer._models.position import Position, is_comparable, key_in, with_stored_map_keys
+from informer._core.invalid.problems import Path
+from informer._models.write.encoded import Dropped, EncodedInstance, instances_in
+from informer._models.write.position import Position, is_comparable, key_in, with_stored_map_keys
 from informer.controller._writes.conditions import CONDITIONS
 from informer.controller._writes.encode.unset_defaults import unsent_removal
 from informer.controller._writes.noop.merge_patch import value_at

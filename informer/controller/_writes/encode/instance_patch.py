@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from informer._codec.json_equality import same_json
+from informer._core.invalid.problems import Path
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
 from informer.controller._writes.conditions import CONDITIONS
 from informer.controller._writes.noop.merge_patch import value_at, with_value, with_values
 from informer.controller._writes.states.baseline import Baseline

@@ -20,18 +20,19 @@ from typing import Any, Literal, NamedTuple
 
 from attrs import define, field
 
+from informer._core.invalid.problems import Path, path_text
 from informer._core.objects import KubeObject
-from informer._core.problems import Path, path_text
 from informer._core.resource import Resource, built_in_kind
 from informer._core.work_budget import OverBudgetError, WorkBudget
 from informer._degraded.validator import PrivateDecoder
 from informer._informers.shared_informer import runtime_of
-from informer._models import work, write_back
-from informer._models.encoded import EncodedInstance, has_instances, instances_in
-from informer._models.overlay import Overlay
-from informer._models.position import Position, undeclared
-from informer._models.reader import Reader, UnfitError
-from informer._models.write_back import WriteBack, WriteMode
+from informer._models import work
+from informer._models.read.reader import Reader, UnfitError
+from informer._models.write import write_back
+from informer._models.write.encoded import EncodedInstance, has_instances, instances_in
+from informer._models.write.overlay import Overlay
+from informer._models.write.position import Position, undeclared
+from informer._models.write.write_back import WriteBack, WriteMode
 from informer.controller._writes.conditions import CONDITIONS
 from informer.controller._writes.encode import dropped_fields, unset_defaults
 from informer.controller._writes.encode.instance_patch import InstanceBody, InstancePatch

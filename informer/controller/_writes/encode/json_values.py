@@ -18,17 +18,17 @@ import attrs
 import msgspec
 
 from informer._client.http.transport import Transport
-from informer._core.problems import Path, path_text
+from informer._core.invalid.problems import Path, path_text
 from informer._core.work_budget import WorkBudget
 from informer._models import work
-from informer._models.classes import camel, empty_defaults, is_generated
-from informer._models.duration import Duration
-from informer._models.encoded import PLAIN_SCALARS, Dropped, EncodedDict, EncodedInstance
-from informer._models.leaves import is_leaf, serializing
-from informer._models.metadata import Metadata
-from informer._models.pydantic import json as pydantic_json
-from informer._models.pydantic.json import UnreadableByGo
+from informer._models.introspection.classes import camel, empty_defaults, is_generated
 from informer._models.pydantic.models import is_handled_by_pydantic
+from informer._models.values.duration import Duration
+from informer._models.values.leaves import is_leaf, serializing
+from informer._models.values.metadata import Metadata
+from informer._models.write import pydantic_json
+from informer._models.write.encoded import PLAIN_SCALARS, Dropped, EncodedDict, EncodedInstance
+from informer._models.write.pydantic_json import UnreadableByGo
 from informer.checks._formats import duration_problem
 from informer.controller._writes.conditions import Condition
 

@@ -6,7 +6,7 @@ from typing import Any
 from attrs import frozen
 
 from informer._codec.json_patch import Operation, Steps, steps_of
-from informer._core.problems import Path
+from informer._core.invalid.problems import Path
 from informer._core.resource import Resource
 from informer.controller._writes.encode.body import encode_values, reject_read_classes
 from informer.controller._writes.encode.instance_patch import InstanceBody

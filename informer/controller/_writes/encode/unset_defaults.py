@@ -15,9 +15,9 @@ from typing import Any
 import msgspec
 
 from informer._codec.json_equality import same_json
-from informer._core.problems import Path, path_text
-from informer._models.encoded import EncodedInstance
-from informer._models.position import Position, is_comparable, key_in, with_stored_map_keys
+from informer._core.invalid.problems import Path, path_text
+from informer._models.write.encoded import EncodedInstance
+from informer._models.write.position import Position, is_comparable, key_in, with_stored_map_keys
 from informer.controller._writes.conditions import CONDITIONS
 
 

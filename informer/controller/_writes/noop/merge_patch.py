@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from informer._codec.json_equality import same_json
-from informer._core.problems import Path
+from informer._core.invalid.problems import Path
 
 
 def is_noop(stored: Any, patch: Any) -> bool:

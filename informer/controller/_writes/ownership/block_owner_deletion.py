@@ -9,8 +9,8 @@ import asyncio
 import math
 
 from informer._core.errors import ApiError
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer.controller._writes.ownership.owner_references import Reference, references_of
 from informer.controller._writes.reconcile_writer import ReconcileWriter

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 from informer._codec.json_equality import canonical_json, same_json
 from informer._codec.json_patch import PatchError, json_patch
+from informer._core.invalid.problems import Path
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
 from informer._core.versions import is_older
 from informer.controller._writes.ownership.replaced_fields import Replaced
 from informer.controller._writes.send.request import Request

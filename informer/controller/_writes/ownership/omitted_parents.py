@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from itertools import combinations
 
 from informer._codec.json_equality import canonical_json
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer.controller._writes.reconcile_writer import ReconcileWriter
 from informer.controller._writes.states.omissions import Omissions

@@ -14,8 +14,8 @@ from typing import Any
 
 from informer._core.arguments import describe_argument
 from informer._core.errors import ApiError
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject, make_key
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer.controller._failures import DeletedError
 from informer.controller._writes.managed_fields import is_partial

@@ -8,8 +8,8 @@ from typing import Any
 
 from attrs import Factory, frozen
 
+from informer._core.invalid.problems import Path
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
 from informer.controller._writes.managed_fields import is_partial
 
 type Field = tuple[Path, Sequence[Any]]

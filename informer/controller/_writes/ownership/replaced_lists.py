@@ -20,8 +20,8 @@ from typing import NoReturn
 
 from informer._codec.json_equality import same_json
 from informer._core.errors import ApiError
+from informer._core.invalid.problems import Path, path_text
 from informer._core.objects import KubeObject
-from informer._core.problems import Path, path_text
 from informer._core.resource import Resource
 from informer._core.versions import is_older
 from informer.controller._writes.managed_fields import is_partial

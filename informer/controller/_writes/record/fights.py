@@ -7,8 +7,8 @@ from typing import Any, Self
 from attrs import frozen
 
 from informer._codec.json_equality import canonical_json
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._core.selectors import name_selector
 from informer.controller._writes.managed_fields import Path, is_partial, managers_of

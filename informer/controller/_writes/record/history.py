@@ -16,11 +16,11 @@ import msgspec
 from attrs import Factory, define
 
 from informer._cache.backoff import RETRY_AFTER_CAP
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer.controller._failures import TerminalError, is_race, requested_wait
-from informer.controller._workqueue import Backoff
+from informer.controller._queue.workqueue import Backoff
 from informer.controller._writes.managed_fields import FieldPath
 from informer.controller._writes.noop.server_side_apply import Fingerprint
 from informer.controller._writes.record.fights import WriteFight, spec_revision

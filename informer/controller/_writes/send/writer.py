@@ -24,7 +24,7 @@ from informer._core.versions import is_older
 from informer._informers.scope import Scope
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer._listerwatcher import timeouts
-from informer._models.reader import Reader
+from informer._models.read.reader import Reader
 from informer.controller._failures import replaced
 from informer.controller._leaderelection.leadership import Leadership
 from informer.controller._writes.events import EventRecorder

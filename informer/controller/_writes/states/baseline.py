@@ -18,11 +18,11 @@ from typing import Any
 from attrs import Factory, define
 
 from informer._codec.json_equality import canonical_json, same_json
+from informer._core.invalid.problems import Path
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
 from informer._core.resource import Resource
 from informer._core.versions import is_older
-from informer._models.reader import ModelledObject
+from informer._models.read.reader import ModelledObject
 from informer.controller._writes.noop.merge_patch import leaves, value_at, with_values
 from informer.controller._writes.send.results import object_id
 

@@ -8,12 +8,12 @@ from collections.abc import Iterable
 from typing import Any
 
 from informer._client.announcements import Announcement, announce
+from informer._core.invalid.quarantined import QuarantinedObject, kept_object
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject, kept_object
 from informer._core.resource import Resource
 from informer._core.versions import is_decimal, is_older
 from informer._informers.shared_informer import SharedInformer, runtime_of
-from informer._models.reader import ModelledObject
+from informer._models.read.reader import ModelledObject
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.send.results import LastWrite, ObjectId, Write, object_id
 from informer.controller._writes.send.writer import Writer, scope_of

@@ -7,7 +7,7 @@ use the snapshot's indexes, so that a delete does not get slower with the number
 from collections.abc import Iterable, Iterator, Set
 
 from informer._cache.read_hook import QuarantineSnapshot
-from informer._core.quarantined import QuarantinedObject
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.selectors import compile_label_selector
 
 

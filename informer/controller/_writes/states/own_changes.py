@@ -5,8 +5,8 @@ from typing import Any
 
 from attrs import frozen
 
+from informer._core.invalid.problems import Path
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
 from informer._core.resource import Resource
 from informer._core.versions import is_older
 from informer.controller._writes.noop.merge_patch import targeted_values

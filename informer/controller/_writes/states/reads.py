@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
 from informer._cache.read_hook import QuarantineSnapshot
+from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
-from informer._core.quarantined import QuarantinedObject
 from informer._core.resource import Resource
 from informer._listerwatcher.protocol import Item
 from informer.controller._writes.states.omissions import Omissions

@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 
 from informer._codec.json_equality import same_json
 from informer._codec.json_patch import Steps
+from informer._core.invalid.problems import path_text
 from informer._core.objects import KubeObject
-from informer._core.problems import path_text
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.noop.merge_patch import value_at
 from informer.controller._writes.send.request import Request

@@ -17,8 +17,8 @@ from typing import Any
 from informer._codec.json_equality import canonical_json, json_equal
 from informer._codec.json_patch import Operation, PatchError, Steps, json_patch, steps_of
 from informer._core.errors import ApiError, ContentNotKeptError
+from informer._core.invalid.problems import Path
 from informer._core.objects import KubeObject
-from informer._core.problems import Path
 from informer._core.resource import Resource
 from informer.controller._writes.encode.operations import Operations
 from informer.controller._writes.managed_fields import is_partial

@@ -1,0 +1,1 @@
+"""Describe an invalid object, and the commands that fix it."""

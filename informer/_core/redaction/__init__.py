@@ -1,0 +1,1 @@
+"""Decide what a log record, an error or a report may quote."""

@@ -1,0 +1,1 @@
+"""Build the shapes of a model from its type hints, once for each model."""

@@ -1,0 +1,1 @@
+"""Describe a class in one form, whichever library made it."""

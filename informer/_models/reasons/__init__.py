@@ -1,0 +1,1 @@
+"""Say why a value is invalid, and what was expected."""

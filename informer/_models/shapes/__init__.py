@@ -1,0 +1,1 @@
+"""The base of all shapes, and their generated fast path."""

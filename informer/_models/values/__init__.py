@@ -1,0 +1,1 @@
+"""The library's own types for the fields of a model."""

@@ -1,0 +1,1 @@
+"""Decide which key is next, and when."""
