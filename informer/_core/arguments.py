@@ -1,4 +1,4 @@
-"""Reports a wrong argument by its name, before it can fail inside the library.
+"""Checks the caller's values, durations and functions, and reports a wrong one by its name before it can fail inside the library.
 
 An error never shows an object, because it may be a Secret that was passed by mistake.
 """

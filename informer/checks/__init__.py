@@ -1,7 +1,7 @@
 """Checks that an object must pass before it enters the cache, such as `checks.duration("spec.timeout")`.
 
 To add a check for a new format, put its rule in `_formats.py` and its public function in `_field_checks.py`. Then add
-its name to `KINDS` in `_by_name.py` for the `--check` flag, and to `_cli/cel.py` for the `rules` command.
+its name to `KINDS` in `_by_name.py` for the `--check` flag, and to `_cli/cel.py` for `scan --print-rules`.
 """
 
 from informer.checks._crd_schema import SchemaCheck

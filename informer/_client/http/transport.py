@@ -1,7 +1,7 @@
 """`Transport`, the only form in which the library holds a client behind its public entry points.
 
-`ApiClientTransport` in `api_client.py` adapts the caller's `ApiClient`, and `Sender` in `connection/sender.py` uses the
-library's own session. `LazyTransport` in `lazy_client.py` starts as the second and can become the first.
+`ApiClientTransport` in `adapters/api_client.py` adapts the caller's `ApiClient`, and `Sender` in `connection/sender.py` uses the
+library's own session. `LazyTransport` in `adapters/lazy_client.py` starts as the second and can become the first.
 """
 
 import math

@@ -40,7 +40,7 @@ from informer.controller._names import name_set
 from informer.controller._queue.urgent_queue import UrgentQueue
 from informer.controller._queue.workqueue import Backoff, WorkItem
 from informer.controller._reconcile.context import Context
-from informer.controller._reconcile.reconcile_task import Run
+from informer.controller._reconcile.reconcile_task import ReconcileTask
 from informer.controller._reporting.metrics import ControllerMetrics
 from informer.controller._writes.managed_fields import is_partial
 from informer.controller._writes.ownership.deferred_owners import set_deferred_owners
@@ -407,7 +407,7 @@ class Controller[M = KubeObject](Runner):
         return await checked_result(call, self._reconcile)
 
     def _finish(
-        self, queue: UrgentQueue, item: WorkItem[str], run: Run, writes: ReconcileWriter, seconds: float
+        self, queue: UrgentQueue, item: WorkItem[str], run: ReconcileTask, writes: ReconcileWriter, seconds: float
     ) -> None:
         __tracebackhide__ = self._reporter.sensitive  # as in `Reporter._log_failure`
         if writes.reconciled is not None:

@@ -23,7 +23,7 @@ from informer._core.resource import Resource
 from informer._informers.shared_informer import SharedInformer, runtime_of
 from informer.controller._controllers.gate import HeldKeys
 from informer.controller._reconcile.cache_wait import is_terminating
-from informer.controller._reconcile.reconcile_task import Run
+from informer.controller._reconcile.reconcile_task import ReconcileTask
 
 _log = logging.getLogger("informer.controller")
 
@@ -47,7 +47,7 @@ class Triggers:
 
     name: str
     add: Callable[..., None]
-    runs: Mapping[str, Run]
+    runs: Mapping[str, ReconcileTask]
     held: HeldKeys
     is_started: Callable[[], bool]
     listens_to: list[SharedInformer[Any]] = field(factory=list, init=False)

@@ -2,7 +2,7 @@
 
 1. `__aenter__` installs the signal handlers, connects, and starts the HTTP server and the informer factory.
 2. `run` starts `_lead_and_work`, which waits for the caches to sync and then for the Lease.
-3. `_work` and `_run_controllers` run the controllers and tasks while this process is the leader.
+3. `_work` creates a `Term`, which runs the controllers and tasks while this process is the leader.
 4. On SIGTERM or `stop`, `_supervise` gives reconciles the grace period to finish, and `_cancel` cancels the rest.
 """
 
@@ -11,7 +11,7 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from functools import cached_property
@@ -23,15 +23,13 @@ lazy import prometheus_client
 
 from informer._client.adapters.api_client import find_api_client
 from informer._client.adapters.lazy_client import LazyTransport
-from informer._client.announcements import listening
 from informer._client.connection import open_lazy_client
 from informer._client.http.transport import CallsApi, Transport
 from informer._core import logs
 from informer._core.arguments import as_seconds, require_string, require_takes, wrong_type
 from informer._core.concurrency.aio import EXITS, plain, type_and_place
-from informer._core.concurrency.tasks import QuietTask, TaskGroup, create_task
+from informer._core.concurrency.tasks import QuietTask, create_task
 from informer._core.errors import InformerError
-from informer._degraded.quarantine import Quarantine
 from informer._health.probes import liveness, readiness
 from informer._informers.factory import InformerFactory
 from informer._informers.options import InformerOptions, options_or_default
@@ -47,16 +45,16 @@ from informer.controller._leaderelection.thread_calls import ThreadCalls
 from informer.controller._manager.endpoints import serving
 from informer.controller._manager.leader_task import LeaderTask
 from informer.controller._manager.signals import on_signals
+from informer.controller._manager.term import Term
 from informer.controller._names import function_name, require_field_manager, require_lease_name
 from informer.controller._queue.workqueue import Backoff
 from informer.controller._reporting.metrics import (
     ControllerMetrics,
     count_leader,
-    families_of,
     observing_manager,
     write_counter,
 )
-from informer.controller._writes.events import EventRecorder, Trouble, report_troubles, unreadable
+from informer.controller._writes.events import EventRecorder
 from informer.controller._writes.send.kinds import KindLookup
 from informer.controller._writes.send.writer import Writer
 
@@ -67,7 +65,6 @@ _BACKOFF = Backoff()
 
 _CANCELLED_SECONDS = 5.0
 """How long cancelled reconciles may take to exit at shutdown before the process is terminated."""
-_EVENT_SECONDS = 2.0
 
 LAST_ENTERED: dict[str, float] = {}
 """The time at which a `Manager` was last entered, by server URL.
@@ -186,12 +183,8 @@ class Manager:
         self._signalled = False
         self._running: QuietTask[None] | None = None  # The task that `run()` supervises.
         self._ended = asyncio.Event()
-        # The group in which controllers and tasks run while this process is the leader.
-        self._group: TaskGroup | None = None
         self._gate = Gate(name, self._awaited_informers, self._controllers.values())
-        self._working: dict[Runner, asyncio.Task[None]] = {}
-        self._writer: Writer | None = None  # Set while this process is the leader.
-        self._thread_calls = ThreadCalls()  # Replaced by those of the term.
+        self._term: Term | None = None  # Set while this process is the leader.
         self._body_cancelled = False
         self._was_run = False
 
@@ -244,8 +237,8 @@ class Manager:
 
         This can be read from any thread.
         """
-        writer = self._writer
-        return writer is not None and not has_ended(writer.leadership)
+        term = self._term
+        return term is not None and not has_ended(term.leadership)
 
     # ------------------------------------------------------------------ start and end
 
@@ -386,7 +379,7 @@ class Manager:
         if self._host is None and self._body is None:
             return
         self._stopping.set()
-        if any(controller._is_calling(asyncio.current_task()) for controller in self._controllers.values()):
+        if self._term is not None and self._term.is_reconciling_in(asyncio.current_task()):
             return
         if self._host is not None:
             await asyncio.wait([self._host])
@@ -482,7 +475,8 @@ class Manager:
             fight_backoff=fight_backoff,
         )
         self._warn_of_another_cluster(name, informer)
-        self._begin(controller)
+        if self._term is not None:
+            self._term.begin(controller)
         return controller
 
     def singleton(
@@ -526,7 +520,8 @@ class Manager:
             function, name=name, timeout=timeout, backoff=backoff, metrics=metrics, fight_backoff=fight_backoff
         )
         self._controllers[name] = runner
-        self._begin(runner)
+        if self._term is not None:
+            self._term.begin(runner)
         return Singleton(runner)
 
     def _unused(self, name: str) -> str:
@@ -570,7 +565,8 @@ class Manager:
         """
         require_takes(function, 0, "a task")
         self._tasks.append(task := LeaderTask(function, name or function_name(function)))
-        self._begin_task(task)
+        if self._term is not None:
+            self._term.begin_task(task)
 
     async def run(self) -> None:
         """Run the controllers and tasks until SIGTERM arrives or `stop()` is called.
@@ -605,7 +601,7 @@ class Manager:
         stopping: asyncio.Future[Any] = create_task(self._stopping.wait())
         try:
             await asyncio.wait({work, stopping}, return_when=asyncio.FIRST_COMPLETED)
-            if self._writer is not None:  # A standby has no reconciles to wait for.
+            if self._term is not None:  # A standby has no reconciles to wait for.
                 await asyncio.wait({work}, timeout=self._grace_period)
         finally:
             stopping.cancel()
@@ -614,15 +610,14 @@ class Manager:
 
     async def _cancel(self, work: QuietTask[None]) -> None:
         """Cancel the remaining reconciles and tasks, and terminate the process if they do not exit."""
-        left = [f"{name} {key}" for name, controller in self._controllers.items() for key in controller._running]
-        left += [f"task {task.name}" for task in self._tasks if task.active]
+        left = [] if self._term is None else self._term.unfinished()
         if left:
             _log.warning(
                 "manager %s: cancels %d runs that have not ended: %s", self.name, len(left), ", ".join(left[:10])
             )
         work.cancel()
         await asyncio.wait({work}, timeout=_CANCELLED_SECONDS)
-        if not work.done() and self._writer is None:
+        if not work.done() and self._term is None:
             # All reconciles and tasks have exited, but the elector is still trying to reach the API server. Give it
             # time of its own to release the Lease, and then leave the Lease to expire.
             await asyncio.wait({work}, timeout=_CANCELLED_SECONDS)
@@ -635,19 +630,19 @@ class Manager:
     async def _lead_and_work(self) -> None:
         elector = self._elector
         if elector is None:
-            await self._work(_NoElection())
+            await self._work(_NoElection(), ThreadCalls())
             return
         # Do not compete for the Lease until enough caches have synced for at least one controller to start.
         await elector._stand_by(
             until=self._gate.wait, gives_way=self._gate.is_incomplete, on_reconnect=self._end_backoffs
         )
         async with elector.lead() as leadership:
-            if isinstance(leadership, ElectedLeadership):  # A subclass of the elector may yield its own.
-                self._thread_calls = leadership.thread_calls
+            # A subclass of the elector may yield a `Leadership` of its own.
+            thread_calls = leadership.thread_calls if isinstance(leadership, ElectedLeadership) else ThreadCalls()
             self._end_backoffs()
             async with self._gate.catching_up():
-                await self._work(leadership)
-            await self._thread_calls.wait()
+                await self._work(leadership, thread_calls)
+            await thread_calls.wait()
 
     def _end_backoffs(self) -> None:
         """Make failing informers retry now, because the elector has found that the API server is reachable.
@@ -659,81 +654,27 @@ class Manager:
                 if scope.reflector is not None:
                     scope.reflector.retry_now()
 
-    async def _work(self, leadership: Leadership) -> None:
-        """Run the controllers and the Event recorder, until the manager stops and the last reconcile has finished."""
+    async def _work(self, leadership: Leadership, thread_calls: ThreadCalls) -> None:
+        """Run one term, until the manager stops and the last reconcile has finished."""
         kind_of = KindLookup(self._api)
-        events = EventRecorder(self._api, self.name, kind_of)
-        count = write_counter(self._registry, self.name)
-        writer = self._writer = Writer(
+        writer = Writer(
             self._api,
             self.name,
             leadership,
             self._informers,
             kind_of,
-            events,
-            count,
+            EventRecorder(self._api, self.name, kind_of),
+            write_counter(self._registry, self.name),
             self._awaited_informers,
             lambda: {one.name: one.informer for one in self._controllers.values() if one.informer is not None},
         )
+        self._term = Term(writer, self._gate, self._registry, thread_calls, self._stopping)
         count_leader(self._registry, self.name, +1)
         try:
-            async with TaskGroup() as background:
-                warnings = report_troubles(events, self._troubles, self._quarantines)
-                tasks = [
-                    background.create_task(events.delivery.run(), name="events"),
-                    background.create_task(warnings, name="lasting warnings"),
-                ]
-                with listening(self._api, writer.add_unseen):
-                    await self._run_controllers()
-                await events.delivery.flush(_EVENT_SECONDS)
-                for task in tasks:
-                    task.cancel()
+            await self._term.run(self.factory, self._controllers.values(), self._tasks)
         finally:
-            self._writer = self._group = None
+            self._term = None
             count_leader(self._registry, self.name, -1)
-
-    def _quarantines(self) -> Iterator[Quarantine]:
-        for informer in self.factory.informers:
-            yield from runtime_of(informer).quarantines
-
-    def _troubles(self) -> Iterator[Trouble]:
-        yield from map(unreadable, self.factory.quarantined())
-        for controller in self._controllers.values():
-            yield from controller._troubles()
-
-    async def _run_controllers(self) -> None:
-        async with TaskGroup() as self._group:
-            for controller in self._controllers.values():
-                self._begin(controller)
-            for leader_task in self._tasks:
-                self._begin_task(leader_task)
-            await self._stopping.wait()
-            for leader_task in self._tasks:
-                leader_task.shut_down()
-            for controller, task in self._working.items():
-                if controller._started:
-                    controller._shut_down()
-                else:
-                    task.cancel()
-
-    def _begin(self, controller: Runner) -> None:
-        if self._group is not None and self._writer is not None and not self._stopping.is_set():
-            running = self._run_controller(controller, self._writer)
-            with self._thread_calls.collecting():  # After `start()`, the caller is outside the term.
-                self._working[controller] = self._group.create_task(running, name=f"controller {controller.name}")
-
-    def _begin_task(self, task: LeaderTask) -> None:
-        if self._group is not None and self._writer is not None and not self._stopping.is_set():
-            with self._thread_calls.collecting():
-                self._group.create_task(self._run_task(task, self._writer.leadership), name=f"task {task.name}")
-
-    async def _run_task(self, task: LeaderTask, leadership: Leadership) -> None:
-        with families_of(self._registry).observing(f"task {task.name}", task.gauges):
-            await task.run(leadership, self._gate.wait)
-
-    async def _run_controller(self, controller: Runner, writer: Writer) -> None:
-        await self._gate.wait(controller)
-        await controller._run(writer, self._gate)
 
     # ------------------------------------------------------------------ probes
 
@@ -746,7 +687,7 @@ class Manager:
 
     def _liveness(self) -> tuple[int, str]:
         status, text = liveness(*self._informers())
-        stuck = [controller.name for controller in self._controllers.values() if controller._stuck]
+        stuck = [] if self._term is None else self._term.stuck_controllers()
         if stuck:
             return (
                 503,

@@ -1,4 +1,4 @@
-"""`Run`: one reconcile of one key, from calling the reconcile function until the caches have seen its writes."""
+"""`ReconcileTask`: one reconcile of one key, from calling the reconcile function until the caches have seen its writes."""
 
 import asyncio
 import logging
@@ -36,7 +36,7 @@ class RunTimeoutError(TimeoutError):
         self.awaits = awaits
 
 
-class Run:
+class ReconcileTask:
     """Runs the reconcile function in a task of its own, so that cancelling it affects nothing else.
 
     Args:

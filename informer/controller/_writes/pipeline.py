@@ -142,7 +142,7 @@ def _update_baselines(verb: Verb, attempt: Attempt, result: KubeObject | None) -
 
 
 async def _record(verb: Verb, attempt: Attempt, response: KubeObject) -> None:
-    """Add a write to the history of the reconciled key. `History.end_reconcile` and `Run` act on it later."""
+    """Add a write to the history of the reconciled key. `History.end_reconcile` and `ReconcileTask` act on it later."""
     reconcile = verb.reconcile
     history = reconcile.history
 

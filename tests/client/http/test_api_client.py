@@ -19,7 +19,8 @@ from informer import (
     WatchOptions,
     checks,
 )
-from informer._client.adapters.api_client import find_api_client, refusal
+from informer._client.adapters.api_client import find_api_client
+from informer._client.http.api_errors import refusal
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_blocking_client, open_client
 from tests.security.tls import Authority

@@ -1,6 +1,6 @@
 """Detect a hot loop: each reconcile writes a new value, such as a timestamp, which triggers the next reconcile.
 
-`Run.warn_of_loop` calls `count_reconcile` for each consecutive reconcile that triggered its own successor. A warning is
+`ReconcileTask.warn_of_loop` calls `count_reconcile` for each consecutive reconcile that triggered its own successor. A warning is
 due only if the same field changed in every one of the last reconciles, because a reconcile function that advances a
 different field each time is making progress.
 """
