@@ -2,11 +2,11 @@
 
 A budget counts work and not time, so the same input has the same result on every machine and in every run. It limits
 models, `checks.schema`, and the search for hidden strings. A text for which that search runs out is hidden as a whole.
+`work_limits.py` has the size of each budget.
 """
 
 NOT_SEARCHED = "(not shown: there is too much to search for the secrets that it may quote)"
 
-MAX_STEPS = 4_000_000
 _BYTES_PER_STEP = 100
 _BYTES_PER_SEARCH = 100  # what it costs to begin a search
 
@@ -24,7 +24,7 @@ class WorkBudget:
 
     __slots__ = ("_steps_left",)
 
-    def __init__(self, steps: int = MAX_STEPS) -> None:
+    def __init__(self, steps: int) -> None:
         self._steps_left: float = steps
 
     def spend(self, steps: float) -> None:

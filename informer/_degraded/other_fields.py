@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 from attrs import evolve
 
 from informer._codec import fields
+from informer._core import work_limits
 from informer._core.invalid.problems import (
     HIDDEN_KEY,
     QUOTES_A_SECRET,
@@ -50,9 +51,6 @@ _IF_NOT_SEARCHED = {"reason": NOT_SEARCHED, "expected": "", "no_command": "use k
 _OVER_BUDGET = (
     b"there is too much to search"  # a part of `NOT_SEARCHED`, because an operator may truncate what it stores
 )
-_STEPS = 6_000_000  # enough for a word that occurs in each of 20,000 items
-_STEPS_FOR_STATUS = 100_000  # they can only save one validation
-_STEPS_WITHOUT_STATUS = 10_000_000  # for that validation, which is enough for 1 MB in 30,000 nested objects
 _NAME_CHARACTERS = 400  # more than a name has, even if each character is escaped
 _MAX_DEPTH = 32  # each level reads its JSON again
 # Letters and digits, which JSON and a repr spell alike. The other alternatives skip an escape.
@@ -113,10 +111,10 @@ def _without_unquoted_status(
     if status is None:
         return raw
     with suppress(OverBudgetError):  # then the status is assumed to have a trace
-        if _OVER_BUDGET not in status and not _traces_in(status, traces, WorkBudget(_STEPS_FOR_STATUS)):
+        if _OVER_BUDGET not in status and not _traces_in(status, traces, WorkBudget(work_limits.STATUS_SEARCH_STEPS)):
             return raw
     emptied = fields.replaced(raw, ("status",), b"{}")
-    is_affordable = stored_copies.steps_to_validate(emptied) <= _STEPS_WITHOUT_STATUS
+    is_affordable = stored_copies.steps_to_validate(emptied) <= work_limits.WITHOUT_STATUS_STEPS
     return emptied if is_affordable and stored_copies.still_has(suspects, emptied, validate) else raw
 
 
@@ -136,7 +134,7 @@ def _search(
     # Stored reasons may be what exceeded the budget. If they came back now, the operator would write for ever.
     if _OVER_BUDGET in raw:
         raise OverBudgetError
-    budget = WorkBudget(_STEPS)
+    budget = WorkBudget(work_limits.OTHER_FIELDS_STEPS)
     found = [*_scalars_with(traces, raw, (), budget)]
     if not found:
         return {}

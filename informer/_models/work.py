@@ -8,18 +8,16 @@ from contextvars import ContextVar
 
 import msgspec
 
+from informer._core import work_limits
 from informer._core.work_budget import WorkBudget
-
-MAX_STEPS = 20_000_000
-MAX_STEPS_OF_WRITE = 30_000_000
-_STEPS_PER_BYTE = 13  # for an object of more than 1.5 MB; only a union takes more
 
 budget: ContextVar[WorkBudget | None] = ContextVar("budget of the object that is read or written", default=None)
 
 
 def limited(raw: bytes, share: float = 1) -> AbstractContextManager[object]:
     """Give a block the budget for an object, or a share of it. `spend` raises `OverBudgetError` once it is used up."""
-    return budget.set(WorkBudget(int(share * max(MAX_STEPS, _STEPS_PER_BYTE * len(raw)))))
+    steps = max(work_limits.MODEL_STEPS, work_limits.MODEL_STEPS_PER_BYTE * len(raw))
+    return budget.set(WorkBudget(int(share * steps)))
 
 
 def spend(steps: int) -> None:

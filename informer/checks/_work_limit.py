@@ -1,15 +1,14 @@
-"""The limit on the work of `checks.schema` for one object.
+"""The budget for the work of `checks.schema` for one object.
 
 That work is the product of the object's size and the schema's. For example, each of 500,000 items can get 30 defaults,
 or be compared with 30 branches of `anyOf`.
 """
 
 from collections import defaultdict
-from typing import Any, Final
+from typing import Any
 
+from informer._core import work_limits
 from informer._core.work_budget import WorkBudget
-
-MAX_STEPS: Final = 30_000_000
 
 
 class Work(WorkBudget):
@@ -22,5 +21,5 @@ class Work(WorkBudget):
     __slots__ = ("paid_for",)
 
     def __init__(self) -> None:
-        super().__init__(MAX_STEPS)
+        super().__init__(work_limits.SCHEMA_STEPS)
         self.paid_for: defaultdict[object, tuple[dict[Any, Any], dict[Any, Any]]] = defaultdict(lambda: ({}, {}))

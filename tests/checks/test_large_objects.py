@@ -11,12 +11,12 @@ import pytest
 
 from informer import FieldCheck, KubeObject, Problem, checks
 from informer._codec import fields
+from informer._core import work_limits
 from informer._core.invalid import secret_values
 from informer._core.invalid.problems import QUOTES_A_SECRET
 from informer._degraded.validator import Validator
 from informer.checks import _crd_schema as crd_schema
 from informer.checks import _field_checks as field_checks
-from informer.checks import _work_limit as work_limit
 from informer.checks._by_name import KINDS
 from informer.checks._field_checks import MisspeltPaths
 from tests.checks.schema_cases import crd
@@ -123,7 +123,7 @@ def test_object_that_multiplies_the_work_is_refused(items: dict[str, Any], spec:
     """When a valid object exceeds the limit on work, it should be refused, even if the pattern's cache is warm."""
     check = list_of(items)
     assert not [*check(with_spec(spec))]
-    with mock.patch.object(work_limit, "MAX_STEPS", work_limit.MAX_STEPS // 250):  # for 6 kB instead of 1.5 MB
+    with mock.patch.object(work_limits, "SCHEMA_STEPS", work_limits.SCHEMA_STEPS // 250):  # for 6 kB instead of 1.5 MB
         (problem,) = check(with_spec(spec))
     assert (str(problem), problem.no_command) == (TOO_MUCH, "use kubectl edit")
 
@@ -157,14 +157,14 @@ def test_object_that_multiplies_the_work_is_refused(items: dict[str, Any], spec:
 )
 def test_largest_ordinary_object_is_within_the_limit(check: checks.SchemaCheck, spec: list[Any]) -> None:
     """When an ordinary object has a fiftieth of 1.5 MB, it should need less than a fiftieth of the limit on work."""
-    with mock.patch.object(work_limit, "MAX_STEPS", work_limit.MAX_STEPS // 50):
+    with mock.patch.object(work_limits, "SCHEMA_STEPS", work_limits.SCHEMA_STEPS // 50):
         assert not [*check(with_spec(spec))]
 
 
 @pytest.mark.parametrize("name", ["string", "password"])
 def test_format_that_accepts_everything_is_no_work(name: str) -> None:
     """When the API server ignores a format, as Istio's `string`, it should not bring an object closer to the limit."""
-    with mock.patch.object(work_limit, "MAX_STEPS", 100):
+    with mock.patch.object(work_limits, "SCHEMA_STEPS", 100):
         assert not [*list_of(TEXT | {"format": name})(with_spec(["a" * 1000]))]
 
 

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from informer import Quantity
+from informer._core import work_limits
 from informer._core.redaction.constant_reasons import is_constant
-from informer._models import work
 from informer._models.builders.class_shape import ClassShape
 from informer._models.read import collisions
 from tests.bench.growth_models import Branch, Twig, holding, wide
@@ -131,7 +131,7 @@ def union_of(library: str, classes: int) -> Any:
 @pytest.mark.parametrize(("library", "of_items"), [("attrs", "attrs"), ("attrs", "pydantic"), ("pydantic", "pydantic")])
 def test_wide_union_has_a_budget(library, of_items, monkeypatch):
     """When thousands of objects are each tried with many classes, it should stop at the budget, but read a few."""
-    monkeypatch.setattr(work, "MAX_STEPS", 500_000)
+    monkeypatch.setattr(work_limits, "MODEL_STEPS", 500_000)
     hint = list[union_of(of_items, 20)]
     with spying(ClassShape, "read") as read:
         assert_refused(problems(library, hint, [{}] * 5000), TOO_MUCH_WORK)
@@ -212,7 +212,7 @@ def test_costly_recursion_does_not_reach_pydantic(hint, value):
 
 def test_recursive_items_share_one_budget(monkeypatch):
     """When each item of a small object stays within the budget, it should still limit their sum."""
-    monkeypatch.setattr(work, "MAX_STEPS", 200_000)
+    monkeypatch.setattr(work_limits, "MODEL_STEPS", 200_000)
     assert not problems("attrs", list[All], [expression(8)])
     assert_refused(problems("attrs", list[All], [expression(8)] * 30), TOO_MUCH_WORK)
 

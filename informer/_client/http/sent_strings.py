@@ -18,6 +18,7 @@ from attrs import frozen
 
 from informer._client.http.server_messages import without_values
 from informer._codec import raw_json
+from informer._core import work_limits
 from informer._core.invalid.problems import Path
 from informer._core.redaction.masking import MIN_CHARACTERS, is_distinctive, without_word
 from informer._core.redaction.quoting import MASK, may_quote, may_quote_key
@@ -76,7 +77,7 @@ class _Search:
 
     def __init__(self, texts: Sequence[str]) -> None:
         self.texts = [*texts]
-        self.budget = WorkBudget()
+        self.budget = WorkBudget(work_limits.SERVER_MESSAGE_STEPS)
         self._all = "\n".join(texts)
         self._spellings: dict[str, list[str]] = {}
 

@@ -19,6 +19,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from informer._codec.raw_json import MAX_CAUSES, Status
+from informer._core import work_limits
 from informer._core.errors import hide_credentials
 from informer._core.redaction.credential_patterns import mask_url_tokens
 from informer._core.redaction.masking import MIN_CHARACTERS
@@ -126,7 +127,7 @@ def without_hidden_keys(status: Status) -> Status:
     status = replace(status, causes=tuple(_first_causes(status.causes)))
     if not keys:
         return status
-    budget = WorkBudget()
+    budget = WorkBudget(work_limits.SERVER_MESSAGE_STEPS)
 
     def masked(text: str) -> str:
         budget.spend_on_search(len(keys), len(text))

@@ -8,6 +8,7 @@ from typing import Final, Literal, LiteralString, get_args
 
 from attrs import evolve, field, frozen
 
+from informer._core import work_limits
 from informer._core.arguments import require_iterable, require_string
 from informer._core.redaction.constant_reasons import constant, declare_safe, is_declared_safe, is_of_library
 from informer._core.redaction.credential_patterns import mask_credentials, mask_url_tokens
@@ -59,7 +60,6 @@ MORE_PROBLEMS = constant("and more problems")
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
 _SEARCHED_CHARACTERS = 4000
-_STEPS_FOR_VALUE = 15_000
 
 
 def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
@@ -246,7 +246,8 @@ def _without_value(reason: str, hidden: str) -> str:
     if is_of_library(reason):  # it quotes nothing, and a gap in it would reveal the value
         return reason
     # An object can have a hundred such values. Together, their budgets grow only with the size of the object.
-    budget = WorkBudget(_STEPS_FOR_VALUE + 10 * len(hidden.encode(errors="replace")) // 3)
+    size = len(hidden.encode(errors="replace"))
+    budget = WorkBudget(work_limits.OWN_VALUE_STEPS + work_limits.OWN_VALUE_STEPS_PER_3_BYTES * size // 3)
     try:
         return HiddenStrings([hidden], budget).mask(reason)
     except OverBudgetError:

@@ -6,6 +6,7 @@ from functools import cache
 from itertools import pairwise
 from typing import Any
 
+from informer._core import work_limits
 from informer._core.invalid.problems import (
     QUOTES_A_SECRET,
     SECRET_REASON,
@@ -23,7 +24,6 @@ from informer._core.work_budget import OverBudgetError, WorkBudget
 # A reason is searched for the beginning of each secret, because the reason may have been truncated inside the secret.
 _HEAD_CHARACTERS = 8
 _LENGTHS = range(MIN_CHARACTERS, _HEAD_CHARACTERS + 1)
-_STEPS = 2_000_000  # enough for 9,000 short secrets, or for one that fills an object
 
 
 def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, Any]]) -> list[Problem]:
@@ -46,7 +46,7 @@ def without_secrets(problems: Sequence[Problem], secrets: Iterable[tuple[Path, A
         values.append(value)
     search = None
     with suppress(OverBudgetError):
-        search = _Search(values, WorkBudget(_STEPS))
+        search = _Search(values, WorkBudget(work_limits.DECLARED_SECRETS_STEPS))
 
     def may_quote(reason: str) -> bool:
         if search is not None:

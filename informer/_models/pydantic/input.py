@@ -19,6 +19,7 @@ import msgspec
 from attrs import Factory, define
 from msgspec import Raw
 
+from informer._core import work_limits
 from informer._core.invalid.problems import MAX_PROBLEMS, Path, Problem
 from informer._core.work_budget import WorkBudget
 from informer._models import work
@@ -71,7 +72,7 @@ class Normalizer:
     invalid_times: list[Problem] = Factory(list)
     missed_keys: list[MissedKey] = Factory(list)
     has_forbidden_keys: bool = False
-    _budget: WorkBudget = Factory(lambda: work.budget.get() or WorkBudget(work.MAX_STEPS))
+    _budget: WorkBudget = Factory(lambda: work.budget.get() or WorkBudget(work_limits.MODEL_STEPS))
 
     def normalize(self, node: Node, raw: Raw, path: Path, repeats: int = 1) -> Raw:
         """Return the normalized JSON of one value. It is encoded again only if something in it has changed.

@@ -22,6 +22,7 @@ from attrs import Factory, define, evolve
 from msgspec import Raw
 
 from informer._codec import fields as json_fields
+from informer._core import work_limits
 from informer._core.invalid.problems import MAX_PROBLEMS, Path, first_findings
 from informer._core.work_budget import OverBudgetError
 from informer._models import work
@@ -87,7 +88,7 @@ class PydanticShape(Shape):
         for attribute in dict.fromkeys(_timedelta_attributes(nodes)):
             warn_of_timedelta(attribute)
         validate_json = getattr(model, "model_validate_json", None) or pydantic_schemas.adapter(hint).validate_json
-        max_values = work.MAX_STEPS // STEPS_PER_ERROR // max(node.attempts.errors({}) for node in nodes)
+        max_values = work_limits.MODEL_STEPS // STEPS_PER_ERROR // max(node.attempts.errors({}) for node in nodes)
         return cls(
             nodes.root.expected, hint, nodes.root, validate_json, Precheck(nodes.root), nodes.is_recursive, max_values
         )

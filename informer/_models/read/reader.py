@@ -17,6 +17,7 @@ from typing import Any, get_origin
 import msgspec
 
 from informer._codec import brackets, fields
+from informer._core import work_limits
 from informer._core.invalid.problems import Problem, first_findings
 from informer._core.objects import KubeObject
 from informer._core.redaction.constant_reasons import constant
@@ -185,7 +186,7 @@ class Reader[T]:
         if not isinstance(self._shape, ClassShape):  # a pydantic shape has a fast path and a budget of its own
             return self._shape.read(raw, (), found)
         fast_path = self._fast_path or self._generate_fast_path()
-        with suppress(Exception), work.limited(raw, share=0.25):  # the slow path may have to repeat all of it
+        with suppress(Exception), work.limited(raw, share=work_limits.FAST_PATH_SHARE):
             return fast_path(raw)
         with work.limited(raw):
             return self._shape.read(raw, (), found)

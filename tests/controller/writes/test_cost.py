@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from informer._codec.json_equality import canonical_json
+from informer._core import work_limits
 from informer._models import work
 from informer._models.write import list_items
 from tests.bench import growth_writes as jobs
@@ -68,7 +69,7 @@ def test_large_value_without_a_large_map_is_not_decoded_again(value):
 )
 async def test_write_over_budget_raises_and_its_remedy_works(monkeypatch, library, write, part):
     """When a write with instances needs too much work, it should raise, and an edit without a model should succeed."""
-    monkeypatch.setattr(work, "MAX_STEPS_OF_WRITE", 30_000)
+    monkeypatch.setattr(work_limits, "WRITE_STEPS", 30_000)
     items = [{"id": n} for n in range(100)]
 
     def mark(site):
@@ -89,7 +90,7 @@ async def test_write_over_budget_raises_and_its_remedy_works(monkeypatch, librar
 )
 async def test_ordinary_list_fits_the_budget(monkeypatch, library, write, part):
     """When every item of an ordinary list changes, a hundredth of the budget should be enough for 150 of them."""
-    monkeypatch.setattr(work, "MAX_STEPS_OF_WRITE", work.MAX_STEPS_OF_WRITE // 100)
+    monkeypatch.setattr(work_limits, "WRITE_STEPS", work_limits.WRITE_STEPS // 100)
     items = [{"id": n, "ports": [80, 443], "config": {"host": f"host-{n}.example.com"}} for n in range(150)]
     assert await jobs.written(nullcontext(), items, write, library, part) == jobs.weighed(items)
 

@@ -20,6 +20,7 @@ from typing import Any, Literal, NamedTuple
 
 from attrs import define, field
 
+from informer._core import work_limits
 from informer._core.invalid.problems import Path, path_text
 from informer._core.objects import KubeObject
 from informer._core.resource import Resource, built_in_kind
@@ -104,7 +105,7 @@ class InstanceWriter:
     tracks_dicts: bool = False
     _guessed_keys: list[Path] = field(factory=list, init=False)
     _read_times: set[datetime] = field(factory=set, init=False)
-    _budget: WorkBudget = field(factory=lambda: WorkBudget(work.MAX_STEPS_OF_WRITE), init=False)
+    _budget: WorkBudget = field(factory=lambda: WorkBudget(work_limits.WRITE_STEPS), init=False)
 
     def encode(self, body: Body) -> dict[str, Any]:
         """Return a deep copy of the body that has only JSON types.
