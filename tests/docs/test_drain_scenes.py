@@ -16,7 +16,7 @@ from tests.clients import needs_official
 from tests.docs.pages import load
 from tests.docs.scenes import FORBIDDEN, Change, Example, Scene, Stage
 from tests.eviction.drains.simulation import Simulation
-from tests.examples.test_examples import drained_condition, use_virtual_clocks
+from tests.examples.programs import drained_condition, use_virtual_clocks
 
 MAINTENANCES = Resource("example.test", "v1", "maintenances", kind="Maintenance")
 NODEPOOLS = Resource("example.test", "v1", "nodepools", kind="NodePool", namespaced=False)

@@ -17,7 +17,7 @@ from tests.controller.managing import Calls, managing
 from tests.docs.pages import program
 from tests.eviction.drains.simulation import Simulation
 from tests.examples.machines_operator import MACHINES, add_machine, embedded_manager, names
-from tests.examples.test_examples import example, running
+from tests.examples.programs import example, running
 from tests.kubeconfigs import V1, write
 
 

@@ -13,7 +13,7 @@ from informer.resources import NODES, PODS
 from informer.testing import End, faults, match, now
 from tests.docs.pages import load
 from tests.eviction.drains.simulation import TOLERATES, Simulation
-from tests.examples.test_examples import drained_condition, running, use_virtual_clocks
+from tests.examples.programs import drained_condition, running, use_virtual_clocks
 
 NAMES = ["n0", "n1", "n2", "n3"]
 HANG = faults.NoAnswer(End.STALL)

@@ -12,7 +12,7 @@ from tests.controller.operating import WEBSITES
 from tests.docs.scenes import FORBIDDEN
 from tests.docs.tenants import publish_domains
 from tests.examples.machines_operator import embedded_manager
-from tests.examples.test_examples import running
+from tests.examples.programs import running
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from informer.resources import EVENTS, NODES, PODS
 from informer.testing import End, faults, match, now
 from tests.docs.test_slow_nodes import manager
 from tests.eviction.drains.simulation import Simulation
-from tests.examples.test_examples import drained_condition, example, running, use_virtual_clocks
+from tests.examples.programs import drained_condition, example, running, use_virtual_clocks
 
 POOL = "hypershift.openshift.io/nodePool"
 EVICTIONS = match("create", PODS, subresource="eviction")

@@ -13,7 +13,7 @@ from informer.resources import EVENTS, NODES
 from informer.testing import End, faults, match
 from informer.testing.eviction import BUDGETS
 from tests.eviction.drains.simulation import Simulation
-from tests.examples.test_examples import drained_condition, example, running, use_virtual_clocks
+from tests.examples.programs import drained_condition, example, running, use_virtual_clocks
 
 FORBIDDEN = faults.status_answer(403, "Forbidden", "denied")
 

@@ -10,7 +10,7 @@ from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.docs.test_programs import pod
 from tests.docs.test_slow_nodes import manager
-from tests.examples.test_examples import drained_condition, example, running, use_virtual_clocks
+from tests.examples.programs import drained_condition, example, running, use_virtual_clocks
 
 READY = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
 UNREADY = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}

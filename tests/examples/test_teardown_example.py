@@ -14,7 +14,7 @@ from informer import ConfigError, connect
 from informer.testing import FakeApiServer, now
 from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
 from tests.docs.scenes import Change, Example
-from tests.examples.test_examples import EXAMPLES, NODEPOOLS, example, running
+from tests.examples.programs import EXAMPLES, NODEPOOLS, example, running
 from tests.processes import CHILD_SECONDS
 
 

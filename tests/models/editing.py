@@ -1,7 +1,7 @@
 """Runs one `Context.edit` with a model against the fake server."""
 
 from tests.controller.operating import WEBSITES, once, website
-from tests.controller.writes.test_instances import replaced
+from tests.controller.writes.stored_instances import replaced
 from tests.models.reading import REQUIRED, make
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from informer import Duration, Metadata
 from tests.controller.operating import WEBSITES, once, writes
-from tests.controller.writes.test_instances import replaced
+from tests.controller.writes.stored_instances import replaced
 from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, each_library, make
 

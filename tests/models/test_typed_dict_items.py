@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from tests.controller.operating import WEBSITES, once, website
-from tests.controller.writes.test_instances import replaced
+from tests.controller.writes.stored_instances import replaced
 from tests.models.editing import edited
 from tests.models.reading import LIBRARIES, REQUIRED, make
 

@@ -6,7 +6,7 @@ from typing import TypedDict
 import pytest
 
 from tests.controller.operating import writes
-from tests.controller.writes.test_instances import replaced
+from tests.controller.writes.stored_instances import replaced
 from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled_status, written_back

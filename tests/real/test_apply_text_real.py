@@ -5,7 +5,7 @@ import random
 import pytest
 
 from tests.controller.writes.test_apply_text import UNSAFE, all_characters, on_both_verbs
-from tests.real.test_writes_real import OWNERS, Place, during_a_run
+from tests.real.writing import OWNERS, Place, during_a_run
 
 pytestmark = pytest.mark.real
 

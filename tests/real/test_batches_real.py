@@ -6,7 +6,7 @@ import pytest
 
 from informer import InformerFactory
 from tests.docs.test_slow_nodes import manager
-from tests.examples.test_examples import example, running
+from tests.examples.programs import example, running
 from tests.real.clusters import GIVE_UP_SECONDS, wait_until
 from tests.real.draining import PODS, REPLICA_SETS, Pool, record
 from tests.real.servers import own_server

@@ -8,7 +8,7 @@ from informer.controller._writes.send.writer import Writer
 from informer.resources import STATEFUL_SETS
 from tests.controller.operating import CONFIG_MAPS
 from tests.real.clusters import Cluster
-from tests.real.test_writes_real import CLAIMS, OWNERS, Place, during_a_run
+from tests.real.writing import CLAIMS, OWNERS, Place, during_a_run
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -17,7 +17,7 @@ from tests.controller.operating import owners
 from tests.docs.pages import program
 from tests.real.clusters import Cluster, wait_until
 from tests.real.shop import container, deployment, shop
-from tests.real.test_writes_real import OWNERS, Place, during_a_run
+from tests.real.writing import OWNERS, Place, during_a_run
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -10,7 +10,7 @@ from informer import Resource
 from tests.controller.operating import owners
 from tests.real.clusters import CRDS, wait_until
 from tests.real.servers import own_server
-from tests.real.test_writes_real import OWNERS, Place, operator
+from tests.real.writing import OWNERS, Place, operator
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -24,7 +24,7 @@ from prometheus_client import CollectorRegistry, start_http_server
 from informer import InformerOptions
 from informer.controller import Manager
 from tests.docs.pages import DOCS, program
-from tests.examples.test_examples import drained_condition, example, running
+from tests.examples.programs import drained_condition, example, running
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import NODES, Pool
 from tests.real.test_denials_real import BINDINGS, POLICIES

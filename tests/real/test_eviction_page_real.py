@@ -10,7 +10,7 @@ from informer import InformerOptions
 from informer.controller import Manager
 from informer.resources import NODES
 from tests.docs.pages import program
-from tests.examples.test_examples import running
+from tests.examples.programs import running
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import Pool
 from tests.real.test_drain_real import account, drain_rules

@@ -9,11 +9,11 @@ from informer import ApiError
 from informer.resources import DEPLOYMENTS
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.test_other_reconciles import NAME_ONLY, Stepped, controllers
-from tests.controller.writes.test_races import Scene
 from tests.real.clusters import Cluster
 from tests.real.shop import deployment, shop
-from tests.real.test_writes_real import OWNERS, Place, during_a_run
+from tests.real.writing import OWNERS, Place, during_a_run
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions, Resource
 from informer.controller import Context, Manager, Requeue
-from tests.examples.test_examples import drained_condition, example, running
+from tests.examples.programs import drained_condition, example, running
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import NODES, Pool
 from tests.real.test_drain_real import account

@@ -26,7 +26,7 @@ from tests.processes import within
 from tests.real.clusters import GIVE_UP_SECONDS, MERGE, Cluster, wait_until
 from tests.real.draining import REPLICA_SETS, Pool
 from tests.real.shop import DEPLOYMENTS, SERVICES, container, deployment, service, shop
-from tests.real.test_writes_real import CLAIMS, OWNERS, Place, during_a_run, operator
+from tests.real.writing import CLAIMS, OWNERS, Place, during_a_run, operator
 from tests.support import PODS
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

@@ -17,7 +17,7 @@ from tests.controller.operating import CONFIG_MAPS
 from tests.controller.writes.judge import APPLY, Judge
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, MERGE, Cluster, wait_until
 from tests.real.shop import DEPLOYMENTS, SERVICES
-from tests.real.test_writes_real import OWNERS, during_a_run
+from tests.real.writing import OWNERS, during_a_run
 from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

@@ -7,7 +7,7 @@ import pytest
 from informer.controller import Condition
 from tests.crds import crd
 from tests.real.test_write_mistakes_real import new_resource
-from tests.real.test_writes_real import Place, during_a_run
+from tests.real.writing import Place, during_a_run
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

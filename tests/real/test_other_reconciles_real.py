@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pytest runs them here with the `scene` below
     tenant,
     test_all_parents_can_change_a_common_value,
@@ -44,7 +45,6 @@ from tests.controller.writes.test_other_reconciles import (  # noqa: F401 - pyte
     test_unowned_object_keeps_its_content,
     test_usable_child_is_returned_without_managed_fields,
 )
-from tests.controller.writes.test_races import Scene
 from tests.controller.writes.test_replicas import (  # noqa: F401
     test_common_replicas_can_be_released,
     test_concurrent_releases_stop_no_pod,

@@ -14,7 +14,7 @@ from informer.controller._writes.record.fights import WriteFight
 from informer.resources import NETWORK_POLICIES, PODS, ROLES
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS
 from tests.real.clusters import CRDS, Cluster
-from tests.real.test_writes_real import OWNERS, Place, during_a_run
+from tests.real.writing import OWNERS, Place, during_a_run
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.test_races import (  # noqa: F401 - pytest runs them here with the `scene` below
-    Scene,
     test_apply_does_not_wait_for_an_edit,
     test_apply_gives_up_on_a_busy_object,
     test_apply_keeps_a_new_child_of_another_parent,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.controller.writes.test_races import Scene
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.test_remedies import (  # noqa: F401 - pytest runs them here with the `scene` below
     test_remedy_for_a_delete,
     test_remedy_for_a_generated_name,

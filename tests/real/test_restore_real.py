@@ -12,7 +12,7 @@ from informer.resources import CONFIG_MAPS, PODS, SERVICE_ACCOUNTS
 from tests.controller.operating import owners
 from tests.docs.pages import program
 from tests.real.clusters import Cluster
-from tests.real.test_writes_real import Place
+from tests.real.writing import Place
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -10,13 +10,13 @@ from informer import KubeObject, Resource
 from informer.controller import Condition, Context
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.test_hand_over import (  # noqa: F401 - pytest runs them here with the `scene` below
     test_copied_annotation_keeps_nothing,
     test_object_that_is_handed_away_stays,
     test_tenant_cannot_exempt_a_chosen_object,
 )
 from tests.controller.writes.test_pruning import test_child_that_names_a_quarantined_parent_stays  # noqa: F401
-from tests.controller.writes.test_races import Scene
 from tests.real.clusters import Cluster
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

@@ -13,7 +13,7 @@ from informer.resources import NAMESPACES
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, config_map, owners, reference
 from tests.real.clusters import MERGE, Cluster
-from tests.real.test_writes_real import HOLD, OWNERS, Place, during_a_run, operator
+from tests.real.writing import HOLD, OWNERS, Place, during_a_run, operator
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from informer.resources import PODS
-from tests.examples.test_examples import example, running
+from tests.examples.programs import example, running
 from tests.real.clusters import Cluster, may_read, wait_until
 from tests.real.draining import NODES, Pool
 from tests.real.test_informer_real import filled_in, node_pool

@@ -15,7 +15,7 @@ from tests.controlplane import reserved_ports
 from tests.docs.pages import ROOT
 from tests.docs.test_namespaces_page import load_main
 from tests.examples.machines_operator import MACHINES
-from tests.examples.test_examples import EXAMPLES, NODEPOOLS, example, running
+from tests.examples.programs import EXAMPLES, NODEPOOLS, example, running
 from tests.processes import within
 from tests.real.clusters import CRDS, may_read, wait_until
 from tests.real.draining import Pool

@@ -16,7 +16,7 @@ from tests.docs.pages import ROOT
 from tests.processes import within
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import Pool
-from tests.real.test_writes_real import Place
+from tests.real.writing import Place
 from tests.released.shop_operator import CONFIG_MAPS, LEASES, SHOPS
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

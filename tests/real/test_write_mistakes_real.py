@@ -11,7 +11,7 @@ from tests.controller.writes import guessed_keys, ignored_fields
 from tests.crds import crd
 from tests.models.reading import REQUIRED, make
 from tests.real.clusters import CRDS
-from tests.real.test_writes_real import OWNERS, Place, during_a_run
+from tests.real.writing import OWNERS, Place, during_a_run
 from tests.sending import request
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

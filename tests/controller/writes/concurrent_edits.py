@@ -15,7 +15,7 @@ from informer import ApiError, Metadata, Resource
 from informer.controller import Condition, Context
 from tests.controller.managing import managing
 from tests.controller.writes.judge import MERGE
-from tests.controller.writes.test_instances import replaced
+from tests.controller.writes.stored_instances import replaced
 from tests.models.reading import REQUIRED, make
 from tests.sending import request
 

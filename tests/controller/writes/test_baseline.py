@@ -15,7 +15,7 @@ from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
 from tests.controller.writes.concurrent_edits import INITIAL, ConcurrentEdits, site_model
 from tests.controller.writes.stepping import before_writes, is_write, touch
-from tests.controller.writes.test_instances import WEB, create
+from tests.controller.writes.stored_instances import WEB, create
 from tests.controller.writes.test_no_write_is_lost import DEPLOYMENTS, holding_events
 from tests.crds import GADGETS
 from tests.models.reading import REQUIRED, each_library, make

@@ -13,7 +13,7 @@ import pytest
 from informer import Duration, Metadata, checks
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, once, website
 from tests.controller.writes.stepping import is_write, stepping, warnings
-from tests.controller.writes.test_instances import OWNER, create, create_status
+from tests.controller.writes.stored_instances import OWNER, create, create_status
 from tests.models.reading import REQUIRED, make
 from tests.models.writing import run
 from tests.support import PODS

@@ -15,10 +15,10 @@ from informer import KubeObject
 from informer.controller import Context
 from tests.controller.managing import managing
 from tests.controller.operating import CACHES, CONFIG_MAPS, WEBSITES, config_map, lag_watches, owning, website
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.stepping import stepping, warnings
 from tests.controller.writes.test_cleanups import HAND_OVER, deleting, finalize
 from tests.controller.writes.test_other_reconciles import Stepped
-from tests.controller.writes.test_races import Scene
 
 
 @pytest_asyncio.fixture

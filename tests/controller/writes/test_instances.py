@@ -8,40 +8,21 @@ from ipaddress import IPv4Address
 from typing import Annotated, Any, Literal
 
 import attrs
-import msgspec
 import pytest
 
 from informer import Metadata
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, website, writes
+from tests.controller.writes.stored_instances import OWNER, WEB, create, create_status, replaced, with_containers
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import run
 
-OWNER = {"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "1", "blockOwnerDeletion": True}
 KEPT = {"finalizers": ["a.test/f"], "annotations": {"a": "b"}, "ownerReferences": [OWNER]}
-WEB = {"name": "web", "image": "web:1", "args": ["--serve"]}
 PROXY = {"name": "proxy", "image": "proxy:1", "args": ["--proxy"]}
 
 
 @pytest.fixture
 def pydantic() -> Any:
     return pytest.importorskip("pydantic")
-
-
-def create(server, spec: dict[str, Any], **metadata: Any) -> None:
-    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop", **metadata}, "spec": spec})
-
-
-def create_status(server, status: dict[str, Any]) -> None:
-    create(server, {})
-    server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
-
-
-def replaced(instance: Any, **changes: Any) -> Any:
-    if hasattr(instance, "model_copy"):
-        return instance.model_copy(update=changes)
-    if isinstance(instance, msgspec.Struct):
-        return msgspec.structs.replace(instance, **changes)
-    return (attrs.evolve if attrs.has(type(instance)) else dataclasses.replace)(instance, **changes)
 
 
 def warnings(caplog) -> list[str]:
@@ -223,11 +204,6 @@ async def test_secret_serialized_as_asterisks_is_rejected(server, pydantic):
 
 
 # ---------------------------------------------------------------------- what the model does not declare
-
-
-def with_containers(library: str, part: str = "spec", **declared: Any) -> tuple[type, type]:
-    container = make(library, "Container", image=(str, REQUIRED), **declared)
-    return make(library, **{part: (make(library, containers=(list[container], REQUIRED)), REQUIRED)}), container
 
 
 @each_library

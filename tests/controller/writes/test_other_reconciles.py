@@ -20,7 +20,7 @@ from informer.controller import Context, Manager, RetryError
 from informer.resources import NAMESPACES
 from tests.controller.managing import managing
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, owners, reference
-from tests.controller.writes.test_races import ACCOUNTS, Scene, account, pull_secrets, with_data
+from tests.controller.writes.racing import ACCOUNTS, Scene, account, pull_secrets, with_data
 from tests.sending import request
 
 MARKER = "kube-informer/applied-by"

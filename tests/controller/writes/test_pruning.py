@@ -14,9 +14,9 @@ from informer import Problem
 from informer.controller._writes.states import omissions
 from tests.controller.managing import managing, named
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, reference, website
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.stepping import stepping, warnings
 from tests.controller.writes.test_other_reconciles import Stepped
-from tests.controller.writes.test_races import Scene
 
 PARENT = "example.test/parent"
 

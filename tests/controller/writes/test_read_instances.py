@@ -10,7 +10,7 @@ from kubernetes_asyncio.client import V1Node, V1NodeSpec
 from informer.controller import Condition
 from tests.controller.operating import NODES, WEBSITES, once, website, writes
 from tests.controller.writes.concurrent_edits import INITIAL, site_model
-from tests.controller.writes.test_instances import WEB, create, create_status, replaced, with_containers
+from tests.controller.writes.stored_instances import WEB, create, create_status, replaced, with_containers
 from tests.controller.writes.test_status import POOLS
 from tests.models.reading import REQUIRED, each_library, make
 from tests.models.writing import reconciled, reconciled_status, run, written_back, written_status

@@ -14,7 +14,7 @@ from informer.testing import match
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
 from tests.controller.writes import guessed_keys
 from tests.controller.writes.stepping import is_write, stepping
-from tests.controller.writes.test_instances import create
+from tests.controller.writes.stored_instances import create
 from tests.crds import GADGETS, crd, knows_built_in_fields
 from tests.models.editing import edited, setting
 from tests.models.reading import REQUIRED, make

@@ -10,8 +10,8 @@ import pytest
 
 from informer.resources import CLUSTER_ROLES
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, owners, reference
+from tests.controller.writes.racing import ACCOUNTS, Scene, with_data
 from tests.controller.writes.test_other_reconciles import NAME_ONLY, controllers, hand_over
-from tests.controller.writes.test_races import ACCOUNTS, Scene, with_data
 
 OLD, NEW, BOTH = {"old": "1"}, {"new": "1"}, {"old": "1", "new": "1"}
 SHARED, UNOWNED = {"shared": True}, {"owned": False}

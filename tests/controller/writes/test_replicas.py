@@ -19,8 +19,8 @@ from informer.resources import DEPLOYMENTS, STATEFUL_SETS
 from informer.testing import End, faults, match
 from tests.controller.managing import managing
 from tests.controller.operating import WEBSITES
+from tests.controller.writes.racing import Scene
 from tests.controller.writes.test_other_reconciles import NAME_ONLY, Stepped
-from tests.controller.writes.test_races import Scene
 from tests.sending import request
 
 
