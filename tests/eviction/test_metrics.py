@@ -6,11 +6,11 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from eviction import BudgetIndex, EvictionMetrics, EvictionThrottle, PodRef, Refusal, RefusalKind, drain, evict_node
+from tests.eviction.budgets.test_budgets import budget
+from tests.eviction.budgets.test_budgets import pod as labelled
 
 from .drains.simulation import Simulation
 from .evicting import BLOCKED, GONE, OVERLOAD, Clock, FakeApi, pdb_rejection
-from .test_budgets import budget
-from .test_budgets import pod as labelled
 
 
 async def test_eviction_metrics_have_no_node_or_pod_labels() -> None:

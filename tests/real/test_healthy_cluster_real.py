@@ -23,7 +23,7 @@ from kubernetes_asyncio.client import ApiException
 from informer import Resource
 from informer._cli.diagnosis.log import Log
 from informer._cli.main import main
-from tests.diagnosis.test_decoders import ERRORS
+from tests.cli.diagnosis.test_decoders import ERRORS
 from tests.real.clusters import Cluster, shared_files
 from tests.real.servers import OwnServer, own_server
 from tests.real.test_diagnosis_real import LOADER

@@ -7,8 +7,8 @@ import pytest
 from kubernetes_asyncio.client import ApiException
 
 from informer.resources import CONFIG_MAPS, POD_DISRUPTION_BUDGETS
+from tests.models.builders.test_label_selector import parse
 from tests.models.selector_cases import INVALID, LABELS, VALID
-from tests.models.test_label_selector import parse
 from tests.real.clusters import Cluster
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

@@ -8,7 +8,7 @@ pytest.importorskip("pydantic")
 
 from informer import ApiError
 from tests.models.reading import REQUIRED, make
-from tests.models.test_cleared_status import FAILED, clear_error, each_kind, site_with
+from tests.models.write.test_cleared_status import FAILED, clear_error, each_kind, site_with
 from tests.real.clusters import Cluster
 from tests.real.test_models_real import rewritten
 

@@ -14,7 +14,7 @@ from informer._core.redaction import constant_reasons
 from informer._degraded.validator import Validator
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, website
-from tests.controller.test_quarantine_events import described
+from tests.controller.reporting.test_quarantine_events import described
 from tests.models.reading import REQUIRED, make
 
 from .test_reasons import problems_of

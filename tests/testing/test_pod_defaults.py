@@ -5,7 +5,7 @@ import pytest
 from eviction import pods_to_evict
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer
-from tests.eviction.test_pods import pod
+from tests.eviction.pods.test_pods import pod
 
 NEW = {"metadata": {"name": "a"}}
 

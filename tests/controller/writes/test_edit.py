@@ -1,4 +1,4 @@
-"""The requests and errors of `Context.edit`. `tests/models/test_overlay.py` covers what is written for an instance."""
+"""The requests and errors of `Context.edit`. `tests/models/write/test_overlay.py` covers what is written for an instance."""
 
 import asyncio
 import json
