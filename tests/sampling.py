@@ -26,7 +26,7 @@ def is_sampled(item):
 
 def may_be_skipped(item):
     """Return whether a case needs something optional, such as the official client or the API server of 1.20."""
-    needs_old_server = "old" in item.name.partition("[")[2].removesuffix("]").split("-")
+    needs_old_server = item.get_closest_marker("old_server") is not None
     return needs_old_server or any(mark.args[0] for mark in item.iter_markers("skipif"))
 
 

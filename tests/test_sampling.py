@@ -26,9 +26,10 @@ def test_long(case): ...
 def test_real(case): ...
 
 missing = pytest.mark.skipif(True, reason="not installed")
+old = pytest.param("1.20", marks=pytest.mark.old_server)
 
 @pytest.mark.long
-@pytest.mark.parametrize("case", ["old", *(pytest.param(n, marks=missing) for n in range(3)), "runnable"])
+@pytest.mark.parametrize("case", [old, *(pytest.param(n, marks=missing) for n in range(3)), "old"])
 def test_few(case): ...
 
 @pytest.mark.long
@@ -62,7 +63,7 @@ def test_sample_keeps_every_quick_test_and_every_gate(tmp_path):
     """When the plugin is loaded, it should keep the same fifth of a slow test's cases in every process, all cases of
     quick tests and of gates, and no exhaustive test.
     """
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  long\n  real\n  exhaustive\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  long\n  real\n  exhaustive\n  old_server\n")
     for folder in ("other", "released"):
         (tmp_path / "tests" / folder).mkdir(parents=True)
         (tmp_path / "tests" / folder / "test_it.py").write_text(TESTS)
@@ -74,5 +75,5 @@ def test_sample_keeps_every_quick_test_and_every_gate(tmp_path):
 
     assert counts("other") == {"test_quick": 10, "test_long": 2, "test_real": 2, "test_few": 1}
     assert counts("released") == {"test_quick": 10, "test_long": 10, "test_real": 10, "test_few": 5}
-    assert "tests/other/test_it.py::test_few[runnable]" in sample
+    assert "tests/other/test_it.py::test_few[old]" in sample
     assert collect(tmp_path, hash_seed="2") == sample

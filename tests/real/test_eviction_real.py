@@ -32,7 +32,7 @@ from tests.real.draining import Pool
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 # For policy/v1beta1, and for states that a controller would end at once.
-old_only = pytest.mark.parametrize("server", ["old"], indirect=True)
+old_only = pytest.mark.parametrize("server", [pytest.param("old", marks=pytest.mark.old_server)], indirect=True)
 K = RefusalKind
 
 
@@ -113,7 +113,7 @@ class World:
         return await evict_node(self.client, node, pods, **options)
 
 
-@pytest.fixture(params=["core", "old"])
+@pytest.fixture(params=["core", pytest.param("old", marks=pytest.mark.old_server)])
 def server(request: pytest.FixtureRequest) -> tuple[Path, Resource]:
     return request.getfixturevalue(f"{request.param}_kubeconfig"), BUDGETS if request.param == "core" else BETA_BUDGETS
 

@@ -20,7 +20,7 @@ MERGE, APPLY = "application/merge-patch+json", "application/apply-patch+yaml"
 TEXT = {"type": "string"}
 
 
-@pytest.fixture(params=["core", "old"])
+@pytest.fixture(params=["core", pytest.param("old", marks=pytest.mark.old_server)])
 def server_kubeconfig(request):
     return request.getfixturevalue(f"{request.param}_kubeconfig")
 
