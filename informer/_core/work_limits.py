@@ -17,7 +17,7 @@ SCHEMA_STEPS = 30_000_000
 # Hiding what the reasons of one invalid object quote
 
 DECLARED_SECRETS_STEPS = 2_000_000
-"""The search for a model's secret fields. It is enough for 9,000 short secrets, or for one that fills an object."""
+"""One search for the secret fields of a model or a schema. It is enough for 9,000 short secrets, or for one huge one."""
 OWN_VALUE_STEPS = 15_000
 """The search of one reason for its own hidden value. The value gets `OWN_VALUE_STEPS_PER_3_BYTES` besides."""
 OWN_VALUE_STEPS_PER_3_BYTES = 10

@@ -5,7 +5,7 @@
 3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
    set (`_Annotator`).
 
-A custom serializer may reorder or filter a list, so step 3 pairs its items by their content (`item_order`).
+A custom serializer may reorder or filter a list, so step 3 pairs its items by their content (`pydantic_item_order`).
 """
 
 import copy
