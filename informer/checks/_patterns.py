@@ -4,7 +4,7 @@ Python's `re` backtracks. For a pattern such as `^([-a-z0-9]+[.]?)+$` from Ciliu
 name of n letters before it fails, and even `[0-9]+B$` takes quadratic time. The bindings of RE2 have no wheels for musl
 or for a free-threaded Python. This module therefore uses Thompson's construction:
 
-1. `pattern_syntax.parse` turns the pattern into a tree.
+1. `_pattern_syntax.parse` turns the pattern into a tree.
 2. `Pattern._add` turns the tree into a graph of steps. A step reads a character, tests an anchor, or branches.
 3. `Pattern.is_in` reads the string once, and tracks all steps that a match can have reached, as the bits of an integer.
 4. `Pattern._follow` moves from one such set to the next. It is cached, so most characters cost only two lookups.

@@ -203,7 +203,7 @@ async def controller(keys: int) -> dict[str, Any]:
             await handler.wait_for_sync()
         began = time.thread_time()
         writer = Mock(informers=lambda: [informer])
-        running = asyncio.create_task(one._run(writer, Gate("bench", writer.informers, [one])))
+        running = asyncio.create_task(one._process_queue(writer, Gate("bench", writer.informers, [one])))
         running.add_done_callback(lambda _: ended.set())  # or its failure would be a hang
         await ended.wait()
         spent = time.thread_time() - began
