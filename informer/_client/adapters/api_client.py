@@ -33,8 +33,10 @@ lazy from informer._client.http.server_warnings import MAX_HEADER_BYTES, MAX_HEA
 lazy from informer._client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
-# The session settings that `_traits` compares. aiohttp exposes only the first publicly.
-_SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares")
+# The session settings that a `Route` cannot carry. aiohttp does not expose them publicly.
+_CUSTOM_SETTINGS = ("_default_auth", "_default_proxy", "_middlewares")
+# The session settings that `_traits` compares.
+_SESSION_SETTINGS = ("trust_env", *_CUSTOM_SETTINGS)
 _CLIENT_PACKAGES = frozenset({"informer", "kubernetes", "kubernetes_asyncio"})
 # One lock for each client configuration. Many informers get a 401 at the same time, and one refresh serves them all.
 _locks: WeakKeyDictionary[object, asyncio.Lock] = WeakKeyDictionary()
@@ -277,7 +279,7 @@ class ApiClientTransport(Transport):
         headers = {**client.default_headers, **({"Cookie": client.cookie} if client.cookie else {})}
         if _is_our_session(session):
             return cast("Route", session.route(host, headers))
-        if any(getattr(session, name, None) for name in _SESSION_SETTINGS[1:]):
+        if any(getattr(session, name, None) for name in _CUSTOM_SETTINGS):
             return None  # The official client passes `client_session_kwargs` on to its session.
         if token := self._token():
             headers["Authorization"] = token

@@ -33,7 +33,8 @@ class DirectClient:
     """Sends blocking requests along a `Route`, on an event loop of its own. It logs nothing, and follows no redirect."""
 
     def __init__(self) -> None:
-        self._loop = asyncio.EventLoop()  # asyncio logs this step, so it may have to happen in another thread.
+        # asyncio logs the creation of a loop, so create the client before the thread that must not wait for a log handler.
+        self._loop = asyncio.EventLoop()
         self._loop.set_debug(False)
         self._loop.set_default_executor(ThreadPerJob())  # for DNS lookups after the main thread has returned
         self._session: aiohttp.ClientSession | None = None

@@ -2,7 +2,7 @@
 
 1. `_is_needed` looks several times in each `retry_period` whether a renewal is overdue and the loop is late. A healthy
    leader's thread sends nothing, and neither does one whose loop is only waiting for the server.
-2. `_has_patience` adds up for how long each task has held the loop. At the limit, the thread leaves the leader to end.
+2. `_charge_running_task` adds up for how long each task has held the loop. At the limit, the thread stops renewing.
 3. `_extend` reads the Lease, and changes its `renewTime` if this process wrote the stored record. It never takes,
    creates or revives a Lease, and the write has a `resourceVersion` precondition.
 4. Only a confirmed write moves the deadline, counted from the time at which it was sent. If the thread fails or hangs,
@@ -83,11 +83,12 @@ class StandIn:
                 if not self._leadership.blocked.was_late:
                     client.disconnect()
                 route = self._lease.route
-                if self._has_patience() and self._is_needed() and route is not None:
+                self._charge_running_task()
+                if self._is_within_limit() and self._is_needed() and route is not None:
                     self._renew(client, route)
 
-    def _has_patience(self) -> bool:
-        """Charge the time since the last look to the running task, and return whether every task is within the limit.
+    def _charge_running_task(self) -> None:
+        """Add the time since the last call to that of the task which holds the loop.
 
         The time of a task that has ended is forgotten, so a backlog of slow reconciles may last for longer. A task
         that yields between its blocks keeps its time, unless the loop gets to renew the Lease itself.
@@ -101,6 +102,8 @@ class StandIn:
         for task in [*self._held_seconds]:
             if task is not None and task.done():
                 del self._held_seconds[task]
+
+    def _is_within_limit(self) -> bool:
         return all(seconds < self._patience_seconds for seconds in self._held_seconds.values())
 
     def _is_needed(self) -> bool:
