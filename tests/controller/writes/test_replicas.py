@@ -165,7 +165,14 @@ async def test_shared_apply_can_copy_replicas(scene: Scene, cache: Any) -> None:
         await context.apply(DEPLOYMENTS, {"metadata": metadata, "spec": spec}, shared=True)
 
     async with deploying(scene, cache) as parents:
-        await parents.run("a", pause)
+        # On a real server, the Deployment's controller may still be writing the status. A reconcile is then retried.
+        for retries_left in reversed(range(20)):
+            try:
+                await parents.run("a", pause)
+                break
+            except ApiError as error:
+                if error.status != 409 or not retries_left:
+                    raise
     spec = (await scene.get(DEPLOYMENTS))["spec"]
     assert (spec["paused"], spec["replicas"]) == (True, 4)
 
