@@ -51,7 +51,8 @@ class LeaderElector:
 
     A call of `asyncio.to_thread` cannot be cancelled. If one that began in the block is still running when the block
     ends, the Lease is left to expire, and the process is terminated unless the call returns by that halfway point.
-    Plain threads and `run_in_executor` are not noticed.
+    Plain threads, `run_in_executor`, calls from a task that was created outside the block, and calls under gevent are
+    not noticed.
 
     While the event loop is blocked, a thread renews the Lease, and logs a warning that names the blocking code. It gives
     up once one task has kept the loop from renewing for eight times `lease_duration`. The thread does not renew

@@ -146,6 +146,7 @@ class ElectedLeadership:
         """Raise NotLeaderError if the renew deadline has passed or the term has ended."""
         if self.seconds_left <= 0:
             raise NotLeaderError(self.reason)
+        self.thread_calls.expect_call()
 
     def keep_lease(self) -> None:
         """Let the Lease expire at the end of the term, instead of releasing it."""

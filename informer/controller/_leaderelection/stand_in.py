@@ -108,7 +108,7 @@ class StandIn:
 
     def _is_needed(self) -> bool:
         is_overdue = 0 < self._leadership.seconds_left < self._overdue_at_seconds_left
-        return is_overdue and self._leadership.blocked.was_late
+        return is_overdue and self._leadership.blocked.was_late and not self._loop.is_closed()
 
     def _renew(self, client: DirectClient, route: Route) -> None:
         try:

@@ -489,3 +489,28 @@ asyncio.run(main())
     child = await asyncio.create_subprocess_exec(sys.executable, "-c", program, stderr=asyncio.subprocess.PIPE)
     _, errors = await finished(child)
     assert child.returncode == 0, errors.decode()
+
+
+@in_real_time
+async def test_lease_is_not_renewed_for_a_closed_loop(server, tmp_path):
+    """When the event loop is closed inside a `lead` block and the process lives on, the thread should send nothing."""
+    program = f"""
+import asyncio, os, time
+from informer import connect
+from tests.controller.leaderelection.short_terms import elector
+
+async def main():
+    async with connect({str(server.kubeconfig(tmp_path / "config"))!r}) as api, elector(api, lambda _: os._exit(3)).lead():
+        asyncio.get_running_loop().stop()
+        await asyncio.Event().wait()
+
+loop = asyncio.new_event_loop()
+leader = loop.create_task(main())
+loop.run_forever()
+loop.close()
+time.sleep({2 * LEASE_DURATION})
+"""
+    child = await asyncio.create_subprocess_exec(sys.executable, "-c", program, stderr=asyncio.subprocess.PIPE)
+    _, errors = await finished(child)
+    assert child.returncode == 3, errors.decode()
+    assert record(server)["renewTime"] == record(server)["acquireTime"]

@@ -198,6 +198,36 @@ async def test_shutdown_waits_for_a_tasks_call(server, api, fatal, driver):
     assert (record(server)["holderIdentity"], fatal.reasons) == ("", [])
 
 
+async def test_shutdown_waits_for_a_later_call_after_a_check(server, api, fatal, driver):
+    """When a background task confirms its leadership during a shutdown and begins another call, the Lease should be held
+    until that call returns too.
+    """
+    first, tasks = Driver(), []
+
+    async def steps(context):
+        for step in (first, driver):
+            context.check_leader()
+            await asyncio.to_thread(step)
+
+    async def reconcile(_obj, context):
+        tasks.append(asyncio.create_task(steps(context)))
+
+    server.create(WEBSITES, website())
+    manager = new_manager(api, fatal)
+    await manager.start()
+    manager.controller(manager.factory.informer(WEBSITES), reconcile)
+    await first.running()
+    stopping = asyncio.create_task(manager.stop())
+    await asyncio.sleep(0.3)
+    first.may_end.set()
+    await driver.running()
+    await asyncio.sleep(0.5)
+    assert (stopping.done(), record(server)["holderIdentity"]) == (False, "me")
+    driver.may_end.set()
+    await asyncio.gather(stopping, *tasks)
+    assert (record(server)["holderIdentity"], fatal.reasons) == ("", [])
+
+
 async def test_shutdown_waits_for_a_call_that_is_still_queued(server, api, fatal, driver):
     """When a manager stops while a task's shielded call waits for a free thread, it should keep the Lease until that
     call has run.
