@@ -125,7 +125,7 @@ class Manager:
         options: The options for all informers. Their `registry` also receives the controllers' metrics, and defaults
             to prometheus-client's global registry.
         handle_signals: Whether SIGTERM and Ctrl-C make `run()` shut down gracefully. A second signal then terminates
-            the process immediately.
+            the process immediately. Both signals wait while the event loop is blocked.
         on_fatal: A function to call instead of terminating the process. It receives the reason, possibly in another
             thread. It is called if a reconcile or task ignores its cancellation at shutdown, if a leader has lost its
             Lease and cannot stop, or if a manager that was started with `start()` fails. If you pass your own
@@ -348,9 +348,12 @@ class Manager:
                 if not entered.done():
                     entered.set_result(None)
                 await self.run()
-        except (asyncio.CancelledError, *EXITS):
+        except EXITS:
             raise
         except BaseException as error:
+            # If nobody has cancelled this task, a CancelledError is a member of a group that the program has raised.
+            if isinstance(error, asyncio.CancelledError) and self._host and self._host.cancelling():
+                raise
             if not entered.done():
                 entered.set_exception(error)
                 return

@@ -65,6 +65,20 @@ async def test_base_exception_is_fatal(server, caplog, source, elect):
     assert "hunter2" not in caplog.text
 
 
+@pytest.mark.parametrize("elect", [False, True])
+async def test_group_with_a_cancellation_is_fatal(server, monkeypatch, elect):
+    """When a reconcile raises a group that begins with a CancelledError, the manager should not stop in silence."""
+
+    async def fail(*_arguments):
+        raise BaseExceptionGroup("gathered", [asyncio.CancelledError(), ValueError()])
+
+    monkeypatch.setitem(SOURCES, "group", lambda manager, websites: manager.controller(websites, fail))
+    async with server.api_client() as api:
+        manager, (reason,) = await start_and_fail(server, api, "group", elect=elect)
+        await manager.stop()
+    assert reason.startswith("manager test has ended: CancelledError")
+
+
 async def test_message_of_an_error_in_a_fatal_group_is_not_logged(server, caplog, monkeypatch):
     """When a reconcile raises a group with a BaseException, the message of no member should be logged."""
 
