@@ -176,6 +176,8 @@ class ReconcileWriter:
         is_before_whole = before is not None and self.observed.is_whole(resource, before)
         response = await self.send(resource, key, request, KubeObject.parse)
         self.own_changes.add(resource, OwnChange(request, before, is_before_whole, response))
+        if (resource, key) in self.history.refused_states and request.subresource != "scale":
+            self.history.refused_states[resource, key] = response
         is_noop = before is not None and _was_noop(request, before, response)
         self.add_write(resource, response, is_whole_object=request.subresource != "scale", is_noop=is_noop)
         return response

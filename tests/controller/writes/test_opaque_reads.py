@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from informer import ApiError, Resource
+from informer import ApiError, InformerFactory, Resource
 from tests.controller.operating import WEBSITES, once, operating, website
 
 THINGS = Resource("example.test", "v1", "things", kind="Thing")
@@ -151,6 +151,78 @@ async def test_retry_converges_although_another_field_keeps_changing(server, thi
     async with operating(server, reconcile, thing.setup):
         await asyncio.sleep(5)
     assert (thing.stored, len(attempts)) == ("abm", 2)
+
+
+async def test_retries_converge_for_several_busy_objects(server, thing):
+    """When each attempt rewrites the lists of four objects that keep changing, it should be refused once for each."""
+    names = [*"tuvw"]
+    for name in names[1:]:
+        server.create(THINGS, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"items": [*"ab"]}})
+    attempts = []
+
+    async def reconcile(_, context):
+        attempts.append({name: thing.lister[f"shop/{name}"] for name in names})
+        for name, items in attempts[-1].items():
+            server.patch(THINGS, name, {"spec": {"heartbeat": len(attempts)}}, namespace="shop")
+            await context.patch_object(THINGS, name, {"spec": {"items": [*items[:2], str(len(attempts))]}})
+
+    async with operating(server, reconcile, thing.setup):
+        await asyncio.sleep(60)
+    assert [one["spec"]["items"] for one in server.objects(THINGS)] == [["a", "b", "5"]] * 4
+
+
+async def test_lister_of_another_factory_is_checked(server, thing):
+    """When the read comes from a factory that is not the manager's, the patch should still keep another client's item."""
+
+    async def reconcile(_, context):
+        items = things.lister["shop/t"]
+        if "c" not in items:
+            thing.other_sets(items=[*"abc"])
+        await patch(context, [*items, "m"])
+
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        things = factory.informer(THINGS, decode=lambda obj: tuple(obj["spec"]["items"]))
+        await things.wait_for_sync()
+        async with operating(server, reconcile):
+            await asyncio.sleep(5)
+    assert thing.stored == "abcm"
+
+
+@pytest.mark.parametrize("read", ["lister", "get"])
+async def test_plain_read_of_a_predecessor_is_checked(server, thing, read):
+    """When the cache has seen a recreated object, a list that was built from its predecessor should not be stored."""
+
+    def setup(manager, _controller):
+        thing.lister = manager.factory.informer(THINGS).lister
+
+    async def reconcile(_, context):
+        obj = thing.lister["shop/t"] if read == "lister" else await context.get(THINGS, "t")
+        if "a" in obj["spec"]["items"]:
+            server.delete(THINGS, "t", namespace="shop")
+            server.create(THINGS, {"metadata": {"name": "t", "namespace": "shop"}, "spec": {"items": ["c"]}})
+            await asyncio.sleep(1)
+        await patch(context, [*obj["spec"]["items"], "m"])
+
+    async with operating(server, reconcile, setup):
+        await asyncio.sleep(5)
+    assert thing.stored == "cm"
+
+
+async def test_object_that_the_reconcile_has_recreated_can_be_patched(server, thing):
+    """When a reconcile reads an object and recreates it itself, it should be able to patch the new list."""
+
+    def setup(manager, _controller):
+        thing.lister = manager.factory.informer(THINGS).lister
+
+    async def reconcile(_, context):
+        await context.delete(THINGS, "t", uid=thing.lister["shop/t"].uid)
+        new = await context.create(THINGS, {"metadata": {"name": "t"}, "spec": {"items": ["c"]}})
+        await patch(context, [*new["spec"]["items"], "m"])
+
+    async with operating(server, reconcile, setup):
+        await asyncio.sleep(5)
+    assert thing.stored == "cm"
+    assert [one.method for one in server.requests].count("DELETE") == 1
 
 
 async def test_list_of_a_recreated_object_is_kept(server, thing):

@@ -44,6 +44,8 @@ def changes_between(
             continue
         before = earlier.to_dict()
         after = later.to_dict()
+        if all(same_json(old, new) for _, (_, old, new) in replaced.lists_in(before, after)):
+            continue  # a prediction is costly
         expected = after if is_proved else _predict(before, request)
         for path, (sent, old, new, ours) in replaced.lists_in(before, after, expected):
             is_ours = same_json(new or [], ours or [])  # the server may omit an empty list

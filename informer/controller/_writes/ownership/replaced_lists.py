@@ -52,10 +52,10 @@ async def fetch_opaque_state(reconcile: ReconcileWriter, resource: Resource, key
 
 def _opaque_reads(reconcile: ReconcileWriter, resource: Resource, key: str) -> list[OpaqueRead]:
     """Return the opaque reads of an object, after showing them the whole states that the reconcile knows."""
-    observed = reconcile.observed
-    reads = reconcile.reads.opaque(resource, key) if observed.has_decode(resource) else []
+    reads = reconcile.reads.opaque(resource, key)
     if not reads:
         return []
+    observed = reconcile.observed
     seen = [observed.last_seen(resource, key), *(read.state for read in reconcile.reads.states(resource, key))]
     states = [state for state in seen if isinstance(state, KubeObject) and observed.is_whole(resource, state)]
     if refused := reconcile.history.refused_states.get((resource, key)):
@@ -116,7 +116,7 @@ def require_nothing_undone(
             reason="Conflict",
         )
 
-    if not reads and any(read.is_opaque for read in of_any_uid):  # any other read would have pinned its uid
+    if of_any_uid and not reads:
         for path in _changed_lists(stored, replaced):
             refuse(path, "by recreating the object")
     if not reads or any(is_older(stored.resource_version, read.state.resource_version) for read in reads):

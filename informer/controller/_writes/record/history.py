@@ -127,10 +127,11 @@ class History:
         fights: The writes that the running reconcile had to repeat because someone undid them.
         hot_loop: Counts consecutive reconciles that were each triggered by the writes of the one before.
         races: The number of consecutive reconciles that failed because another writer got there first.
-        list_conflicts: The objects for which this reconcile (True) or the last one (False) was refused a patch of a list.
-            The cause may be our own write, so writes to them get a precondition as proof. Otherwise every retry could fail.
-        refused_states: For those that were read through `decode`, the state at the refusal. It stands in for the
-            retry's `OpaqueRead`, which would otherwise be refused whenever any field of the object changes.
+        list_conflicts: The objects for which this reconcile (True) or an earlier attempt (False) was refused a patch of a
+            list. The cause may be our own write, so writes to them get a precondition as proof. Otherwise every retry
+            could fail.
+        refused_states: For those that were read through `decode`, the state at the refusal or after our last write. It
+            stands in for the retry's `OpaqueRead`, which would otherwise be refused whenever any field changes.
         has_logged_traceback: Whether one of the current consecutive failures was logged with its traceback.
         deferred_owners: The objects that a finalizer created without their owner reference. See
             `ownership/deferred_owners.py`.
@@ -323,9 +324,8 @@ class History:
         if self._has_written and not self._has_broken_object:
             self._earlier = self._unreached_contributions() | self._current
         self.parts = {write_id: part for write_id, part in self.parts.items() if write_id in self._earlier}
+        self._carry_over_list_conflicts()
         self._current = {}
-        self.list_conflicts = {target: False for target, is_new in self.list_conflicts.items() if is_new}
-        self.refused_states = {key: state for key, state in self.refused_states.items() if key in self.list_conflicts}
         self._has_written = False
         self.hot_loop.evidence = []
 
@@ -335,6 +335,18 @@ class History:
             return ""
         self._back_off(obj, fights, backoff)
         return fights[0].description if self._repeats == _WARN_AT_REPEATS else ""
+
+    def _carry_over_list_conflicts(self) -> None:
+        """Keep the conflicts that the next reconcile needs to know.
+
+        After a refusal, that includes the earlier conflicts of the objects that this reconcile has written again.
+        Otherwise the retries of a reconcile that patches two objects could be refused for each of them in turn.
+        """
+        kept = {target for target, is_new in self.list_conflicts.items() if is_new}
+        if kept:
+            kept |= self.list_conflicts.keys() & {write_id[:2] for write_id in self._current}
+        self.list_conflicts = dict.fromkeys(kept, False)
+        self.refused_states = {target: state for target, state in self.refused_states.items() if target in kept}
 
     def _unreached_contributions(self) -> dict[WriteId, WriteRecord]:
         """Return the fields that earlier shared applies hold, if the reconcile has made none, as after an early return.

@@ -77,10 +77,6 @@ class ObservedState:
             return False  # it is a response of the server
         if isinstance(state, ModelledObject):
             return False
-        return self.has_decode(resource)
-
-    def has_decode(self, resource: Resource) -> bool:
-        """Return whether any informer of a resource has a `decode` function."""
         for informer in self._writer.informers():
             if runtime_of(informer).decode is not None and informer.resource == resource:
                 return True

@@ -410,7 +410,7 @@ class ScalePatch(MergePatch):
         return comparable
 
     async def check_lists(self, attempt: Attempt) -> None:  # noqa: ARG002 - of the interface
-        """Check nothing, because a Scale has no list."""
+        """Only fetch the state that a later patch may need, because a Scale has no list."""
         await replaced_lists.fetch_opaque_state(self.reconcile, self.resource, self.key)
 
     def written_fields(self, attempt: Attempt, result: KubeObject | None) -> Mapping[str, Any] | None:
