@@ -24,6 +24,7 @@ from informer._core import log_guard
 from informer.testing._virtual import VirtualTimeLoop
 from tests.hosts import HOSTS, CoarseLoop, TickingLoop, eager
 from tests.ports import create_server_on_a_reserved_port
+from tests.quick_cases import mark_other_cases_long
 
 USER_ENVIRONMENT = dict(os.environ)
 
@@ -74,7 +75,13 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
+        gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects the tests
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    mark_other_cases_long(items)
 
 
 @pytest.fixture(autouse=True, scope="module")

@@ -4,7 +4,7 @@
 
 - a fifth of each test's cases, such as its seeds, clients and servers, and at least one;
 - a tenth of each program's scenes, unless INFORMER_TEST_SCENE selects them;
-- every case of the tests in `GATES`;
+- every case of the tests in `GATES`, and of those marked `quick_cases`, unless it needs a real server;
 - but no case that is marked `exhaustive`, even there.
 """
 
@@ -21,7 +21,10 @@ GATES = ("tests/released/", "tests/security/", "tests/real/test_upgrade_real.py"
 
 
 def is_sampled(item):
-    return any(map(item.get_closest_marker, ["long", "real"])) and not item.nodeid.startswith(GATES)
+    if item.nodeid.startswith(GATES):
+        return False
+    is_long = item.get_closest_marker("long") and not item.get_closest_marker("quick_cases")
+    return bool(is_long or item.get_closest_marker("real"))
 
 
 def may_be_skipped(item):

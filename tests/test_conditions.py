@@ -141,6 +141,7 @@ def representations(whole):
         yield Reader(model, Resource("", "v1", "things")).read(listed)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("case", CASES)
 def test_condition_returns_its_verdict_or_raises_on_failure(case) -> None:
     """When a predicate such as `pod_ready` or `job_succeeded` is given an object, it should return whether the object

@@ -39,6 +39,7 @@ def test_only_programs_of_users_turn_annotations_into_strings():
     assert {"/".join(file.relative_to(ROOT).parts[:2]) for file in found} == {"tests/released", "tests/models"}
 
 
+@pytest.mark.long
 def test_every_import_is_at_the_top_level():
     """When the library imports something, it should not do so in a function or under `TYPE_CHECKING`."""
     nested = [
@@ -79,6 +80,7 @@ def cleanup_code(function: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[a
             yield node if catches_all else node.type
 
 
+@pytest.mark.long
 def test_cleanup_code_is_never_the_first_to_use_a_lazy_import():
     """When clean-up code names a lazy import, the function should have used it before, because it may be too late."""
     offenders = []

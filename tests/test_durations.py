@@ -140,6 +140,7 @@ async def cluster(tmp_path):
             yield SimpleNamespace(api=api, factory=factory, pods=pods, kubeconfig=tmp_path / "config")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("entry_point", "argument"), [(name, argument) for name, (names, _) in CALLS.items() for argument in names.split()]
 )

@@ -49,6 +49,7 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
     return meter.value
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     "job",
     [
@@ -149,6 +150,7 @@ async def test_pdb_selector_does_not_search_its_values() -> None:
     assert 1000 <= len(comparisons) <= 5000
 
 
+@pytest.mark.long
 async def test_memory_behind_a_stuck_consumer_is_bounded() -> None:
     """When 6 MB of invalid objects are created and deleted behind a stuck consumer, the informer should keep little
     more than `max_bytes`, which is 0.2 MB.

@@ -25,6 +25,11 @@ def test_long(case): ...
 @pytest.mark.real
 def test_real(case): ...
 
+@cases
+@pytest.mark.long
+@pytest.mark.quick_cases(1)
+def test_many(case): ...
+
 missing = pytest.mark.skipif(True, reason="not installed")
 old = pytest.param("1.20", marks=pytest.mark.old_server)
 
@@ -61,9 +66,11 @@ def collect(directory, hash_seed):
 @pytest.mark.long
 def test_sample_keeps_every_quick_test_and_every_gate(tmp_path):
     """When the plugin is loaded, it should keep the same fifth of a slow test's cases in every process, all cases of
-    quick tests and of gates, and no exhaustive test.
+    quick tests, of gates and of tests with `quick_cases`, and no exhaustive test.
     """
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  long\n  real\n  exhaustive\n  old_server\n")
+    (tmp_path / "pytest.ini").write_text(
+        "[pytest]\nmarkers =\n  long\n  real\n  exhaustive\n  old_server\n  quick_cases\n"
+    )
     for folder in ("other", "released"):
         (tmp_path / "tests" / folder).mkdir(parents=True)
         (tmp_path / "tests" / folder / "test_it.py").write_text(TESTS)
@@ -73,7 +80,7 @@ def test_sample_keeps_every_quick_test_and_every_gate(tmp_path):
     def counts(folder):
         return Counter(line.partition("::")[2].partition("[")[0] for line in sample if folder in line)
 
-    assert counts("other") == {"test_quick": 10, "test_long": 2, "test_real": 2, "test_few": 1}
-    assert counts("released") == {"test_quick": 10, "test_long": 10, "test_real": 10, "test_few": 5}
+    assert counts("other") == {"test_quick": 10, "test_long": 2, "test_real": 2, "test_many": 10, "test_few": 1}
+    assert counts("released") == {"test_quick": 10, "test_long": 10, "test_real": 10, "test_many": 10, "test_few": 5}
     assert "tests/other/test_it.py::test_few[old]" in sample
     assert collect(tmp_path, hash_seed="2") == sample

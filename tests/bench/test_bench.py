@@ -124,6 +124,7 @@ def wire(server: runs.Server) -> Iterator[Wire]:
         yield connection
 
 
+@pytest.mark.long
 def test_server_frames_a_list_like_a_real_api_server(wire: Wire):
     """When the benchmark server responds to a LIST, it should send TLS records of up to 4 KiB and HTTP chunks of 2 KiB,
     and the same JSON with or without gzip.
@@ -156,6 +157,7 @@ def test_watch_events_do_not_share_an_http_chunk_or_tls_record(server: runs.Serv
         assert event == PODS.events["MODIFIED"].fill(number, FIRST_VERSION + 30 + number)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("what", ["reads", "quarantined", "evictions", "controller"])
 def test_microbenchmarks_print_a_number_for_each_operation(
     what: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -188,6 +190,7 @@ def test_failing_benchmark_case_does_not_stop_the_others(server: runs.Server, mo
     assert found[2]["objects"]["cpu_us"] > 0
 
 
+@pytest.mark.long
 def test_speed_ratio_compares_timings_from_the_same_repetition(monkeypatch: pytest.MonkeyPatch, server: runs.Server):
     """When two implementations are benchmarked repeatedly on a machine that keeps slowing down, their reported speed
     ratio should compare timings from the same repetition.
@@ -386,6 +389,7 @@ async def test_bare_reader_resumes_a_watch_that_ends(monkeypatch: pytest.MonkeyP
     assert [int(version) - FIRST_VERSION for version in figures["50"]["handled"]] == [1, 2, 3]
 
 
+@pytest.mark.long
 def test_ratios_of_the_start_follow_from_the_printed_figures() -> None:
     """When the rounds of the start vary, each ratio should be the quotient of the two medians that the table prints."""
     rounds = {"default": (6.34, 1.0, 7.0), "kopf": (9.3, 6.96, 2.0)}

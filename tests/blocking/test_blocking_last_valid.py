@@ -8,6 +8,7 @@ from tests.blocking.support import eventually, touch
 from tests.blocking.test_members import Pod
 
 
+@pytest.mark.long
 def test_last_valid_returns_the_previous_instance(server, factory):
     """When a pod is quarantined, `last_valid` should return its previous instance until the informer is removed."""
 

@@ -314,6 +314,7 @@ def test_stop_is_reentrant_from_a_signal_handler(factory, pods, on_signal):
     assert signalled.is_set()
 
 
+@pytest.mark.long
 def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
     """When user code blocks the factory's background event loop, `factory.stop()` should still return."""
     threads, release = Calls(), threading.Event()

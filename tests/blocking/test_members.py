@@ -234,6 +234,7 @@ def test_slow_predicate_skips_the_oldest_updates(server, client):
     assert seen == [None, "3", "4"]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("error", [WaitError("no"), TimeoutError(), SystemExit(3), KeyboardInterrupt()], ids=repr)
 def test_predicate_exception_propagates(pods, error):
     """When its predicate raises, `wait_until` should raise the same exception and leave the informer running."""

@@ -26,6 +26,7 @@ def test_jitter_lengthens_each_delay_by_a_random_fraction() -> None:
     assert [backoff.next() for _ in range(2)] == [pytest.approx(1.4), pytest.approx(2.8)]
 
 
+@pytest.mark.long
 @given(st.lists(st.floats(0, 1, exclude_max=True), min_size=1, max_size=2000).map(iter), st.data())
 def test_delay_stays_within_bounds_for_any_number_of_failures(chances: Iterator[float], data: st.DataObject) -> None:
     """When as many as 1,200 requests fail in a row, the exponential backoff should level off at 30 to 60 s, including

@@ -74,6 +74,7 @@ async def test_informer_without_a_namespace_is_incomplete(factory):
     assert (informer.lister.complete, informer.health.complete) == (False, False)
 
 
+@pytest.mark.long
 async def test_forbidden_watch_makes_the_cache_incomplete(server, factory):
     """When RBAC allows only lists in one namespace, it should raise at all times until watching is allowed."""
     server.forbid(WIDGETS, "watch", namespace="b")
@@ -132,6 +133,7 @@ async def test_snapshot_after_a_normal_stop_is_complete(server):
     assert_complete(lister, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_optional_kind_is_incomplete_while_only_another_version_is_served(server, initial_list):
     """When an optional kind is served only in another version, at the start or later, it should raise for that time."""

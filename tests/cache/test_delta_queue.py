@@ -66,6 +66,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @given(STEPS, st.integers(1, 4), st.booleans())
 def test_merged_changes_still_lead_a_handler_to_the_current_state(steps: list, max_backlog: int, before_sync: bool):
     """When a handler falls behind and its `DeltaQueue` merges pending changes of the same object, the handler should
@@ -114,6 +115,7 @@ def test_merged_changes_still_lead_a_handler_to_the_current_state(steps: list, m
     run(main())
 
 
+@pytest.mark.long
 @given(st.lists(CHANGES, min_size=1, max_size=60), st.integers(1, 5))
 def test_merging_bounds_the_backlog(changes: list, max_backlog: int):
     """When objects keep changing and nothing reads the `DeltaQueue`, it should merge each object's changes, so that its

@@ -187,6 +187,7 @@ async def test_context_variables_do_not_leak_between_calls(informer, add_handler
     assert seen == [None] * 200
 
 
+@pytest.mark.long
 @pytest.mark.real_time
 async def test_concurrent_merging_keeps_the_order_per_object(add_handler):
     """When a handler in a worker thread falls so far behind that the informer coalesces its queued events, the handler

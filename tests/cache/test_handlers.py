@@ -287,6 +287,7 @@ async def test_base_exception_in_a_handler_stops_the_informer(fake: FakeListerWa
 # ---------------------------------------------------------------------- handlers that hang
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("form", ["coroutine", "thread"])
 async def test_hanging_handler_blocks_nothing_else(fake: FakeListerWatcher, form: str):
     """When a handler hangs, it should block neither the store, nor the other handlers, nor the shutdown."""
@@ -590,6 +591,7 @@ async def test_wait_for_sync_raises_if_the_handler_can_never_sync(how: str) -> N
 # ---------------------------------------------------------------------- handlers that remove handlers
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 @pytest.mark.parametrize("how", ["await", "gather", "in a thread"])
 async def test_handlers_that_remove_each_other_do_not_deadlock(fake: FakeListerWatcher, count: int, how: str) -> None:
@@ -762,6 +764,7 @@ async def test_a_secret_is_not_logged(where: str, caplog: pytest.LogCaptureFixtu
     assert re.search(r"ValueError .*test_handlers\.py', line \d+, in fail$", caplog.text, re.DOTALL | re.MULTILINE)
 
 
+@pytest.mark.long
 def test_hung_handler_thread_does_not_block_process_exit() -> None:
     """When a program stops its informer and finishes while an event handler is blocked forever in a worker thread, the
     process should still exit.
@@ -877,6 +880,7 @@ async def test_handler_that_ignores_cancellation_is_logged(caplog: pytest.LogCap
     await stopping
 
 
+@pytest.mark.long
 @pytest.mark.real_time
 async def test_handler_that_hangs_in_a_thread_is_logged(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch

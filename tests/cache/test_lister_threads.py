@@ -71,6 +71,7 @@ def complete_index(lister: Lister[KubeObject]) -> list[str]:
     return names(lister.by_index("team", "shop", require_complete=True))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("read", "broken"), [(complete_list, INVALID_A), (complete_index, INVALID_A), (complete_index, UNINDEXABLE_A)]
 )

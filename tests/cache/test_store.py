@@ -91,6 +91,7 @@ TABLE = {
 }
 
 
+@pytest.mark.quick_cases(31)
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_watch_and_relist_give_the_same_cache_and_handler_events(row: tuple, by: str):
@@ -494,6 +495,7 @@ def fast_switching():
     sys.setswitchinterval(before)
 
 
+@pytest.mark.long
 async def test_readers_in_threads_see_a_consistent_store(fast_switching: None):
     """When threads read the lister during watch events and relists, they should never get an unexpected exception, miss
     an existing object, or see a partly applied relist.

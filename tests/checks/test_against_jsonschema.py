@@ -11,6 +11,7 @@ from tests.checks.schema_cases import crd
 from tests.checks.test_crd_schema import obj
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_check_agrees_with_jsonschema(seed: int) -> None:
     """When a random value is validated against a random schema, it should break as many rules in the same fields."""

@@ -29,6 +29,7 @@ def fields(check: checks.Check, spec: object) -> list[str]:
 EVERYTHING = checks.schema(crd(SPEC_SCHEMA))
 
 
+@pytest.mark.quick_cases(56)
 @pytest.mark.parametrize(("spec", "expected"), CASES, ids=[json.dumps(spec) for spec, _ in CASES])
 def test_check_reports_the_fields_that_the_server_rejects(spec: object, expected: list[str]) -> None:
     """When `checks.schema` validates an object against its CRD, it should report exactly the fields that the API server
@@ -179,6 +180,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.sampled_from([*SPEC_SCHEMA["properties"], "unknown"]), JSON, max_size=6))
 def test_any_json_is_validated_deterministically(spec: dict[str, object]) -> None:
     """When `checks.schema` validates an object with random JSON in its `spec` against a CRD's schema, it should raise

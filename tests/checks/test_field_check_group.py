@@ -31,6 +31,7 @@ def work_for(kind: str, path: str, count: int, items: list[object]) -> tuple[int
     return visit.call_count, split.call_count
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("kind", "path", "items"),
     [
@@ -160,6 +161,7 @@ def random_value(rng: Random, depth: int) -> object:
             return {name: random_value(rng, depth - 1) for name in rng.sample("ab", rng.randrange(3))}
 
 
+@pytest.mark.long
 def test_group_finds_what_each_check_finds_alone() -> None:
     """When random checks with overlapping paths run together, each should have the problems that it has alone."""
     rng = Random(0)

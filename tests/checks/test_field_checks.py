@@ -25,6 +25,7 @@ def found(check: checks.FieldCheck, spec: object) -> list[tuple[str, str]]:
     return [(problem.path_text, problem.value) for problem in check(obj(spec))]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "steps"),
     [

@@ -39,6 +39,7 @@ def test_go_duration_table_is_complete():
     assert sum(row["ok"] for row in TABLE) == 157
 
 
+@pytest.mark.quick_cases(56)
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: ascii(row["input"])[:40])
 def test_duration_agrees_with_go(row):
     """When our duration parser is given a string, it should agree with Go's `time.ParseDuration` on whether the string
@@ -67,6 +68,7 @@ def test_invalid_duration_is_rejected(raw):
 terms = st.tuples(st.integers(0, 10**6), st.text("0123456789", max_size=9), st.sampled_from(sorted(NANOSECONDS)))
 
 
+@pytest.mark.long
 @given(st.sampled_from(["", "-", "+"]), st.lists(terms, min_size=1, max_size=5))
 def test_fractional_duration_is_accurate_to_a_nanosecond_per_component(sign, parts):
     """When `parse_duration` parses a duration with decimal fractions, such as "1.5h2.25s", the result should be off by
@@ -260,6 +262,7 @@ def test_timestamp_follows_the_go_parser(text, good):
     assert (formats.time_rule(json.dumps(text).encode()) is None) is good
 
 
+@pytest.mark.long
 @given(st.datetimes(timezones=st.timezones()))
 def test_every_time_that_python_writes_is_a_timestamp(moment: datetime):
     """When the timestamp validator is given the output of `datetime.isoformat()` with a UTC offset in whole minutes, it

@@ -9,6 +9,7 @@ from informer.checks._patterns import compiled
 from tests.checks.pattern_cases import COMMON_ATOMS, random_pattern, random_text
 
 
+@pytest.mark.long
 def test_matcher_agrees_with_re() -> None:
     """When a pattern means the same in Go and in Python, the matcher should agree with `re.search`."""
     rng = random.Random(0)
@@ -54,6 +55,7 @@ def test_patterns_keep_their_go_meaning(pattern: str, text: str, matches: bool) 
     assert compiled(pattern).is_in(text) is matches
 
 
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize(
     "pattern",
     [

@@ -29,6 +29,7 @@ def limits(server):
     return {int(request.query["limit"]) for request in server._list_requests()}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.usefixtures("pools")
 @pytest.mark.parametrize("mode", [["--check", CHECK], ["--crd-schema"], ["--error", ERROR]])
 async def test_scan_lists_in_chunks(server, cli, mode):
@@ -53,6 +54,7 @@ async def test_search_for_unreadable_objects_lists_in_chunks(server, cli, messag
     assert (named(found.out), max(limits(server))) == ([key], 20)
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.usefixtures("pools")
 @both_modes
 @pytest.mark.parametrize(
@@ -93,6 +95,7 @@ async def test_scan_names_chunk_size_if_a_list_never_begins(server, cli, mode, f
     assert (await cli("scan", "nodepools", "-A", *mode)).error.endswith(old_ending + ADVICE)
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.usefixtures("pools")
 @both_modes
 @pytest.mark.parametrize(

@@ -57,6 +57,7 @@ async def test_kubectl_flags_are_honoured(server: Simulation, cli: Cli) -> None:
     ] == [7]
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     "line",
     [
@@ -115,6 +116,7 @@ async def test_unsupported_leading_flag_is_named_without_its_value(server: Simul
     assert ("does not take --token" in error, "s3cret" in error, server.requests) == (True, False, []), error
 
 
+@pytest.mark.long
 async def test_disable_eviction_bypasses_pdbs_with_a_warning(server: Simulation, cli: Cli) -> None:
     """When the `drain` command is run with `--disable-eviction`, it should delete a pod that a PDB protects, and warn
     that PDBs are bypassed.
@@ -127,6 +129,7 @@ async def test_disable_eviction_bypasses_pdbs_with_a_warning(server: Simulation,
     assert (outcome.code, server.on("n0"), server.asked, "bypass" in outcome.err) == (0, [], [], True)
 
 
+@pytest.mark.long
 async def test_strict_fails_on_attached_volumes_and_recreated_pods(server: Simulation, cli: Cli) -> None:
     """When a volume stays attached to a node or an evicted pod is recreated on it, `drain --strict` should exit with 1
     and name that volume or pod.
@@ -162,6 +165,7 @@ async def test_hung_request_is_retried_after_the_request_timeout(server: Simulat
     assert ((await cli("drain", "n0", "n1", "--request-timeout=2")).code, server.elapsed < 10) == (0, True)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("flags", "rounds"),
     [
@@ -183,6 +187,7 @@ async def test_parallel_and_critical_last_control_the_eviction_order(
     assert [round(time, -1) for time, _, _ in server.evicted] == rounds
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("flags", "together"), [([], False), (["--keep-one-ready=false"], True)])
 async def test_replicas_are_evicted_together_only_without_keep_one_ready(
     server: Simulation, cli: Cli, flags: list[str], together: bool
@@ -291,6 +296,7 @@ async def test_missing_flag_is_named_and_nothing_is_evicted(server: Simulation, 
     assert last == "1 node stays cordoned. To undo that, run: kubectl uncordon --context=fake n0"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("words", "advice"),
     [
@@ -356,6 +362,7 @@ async def test_timeout_covers_the_node_lookup(server: Simulation, cli: Cli) -> N
     assert "error: n0: time is up" in outcome.err
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("flag", ["--skip-wait-for-delete-timeout", "--volume-timeout"])
 async def test_leftover_fails_the_command_unless_a_flag_accepts_it(server: Simulation, cli: Cli, flag: str) -> None:
     """When a pod may still be running or a volume stays attached, it should exit with 1 and name the flag that accepts it."""
@@ -379,6 +386,7 @@ async def test_dry_run_of_an_unreachable_node(server: Simulation, cli: Cli, mode
     assert codes == [1, 0, 1]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "mode", ["--dry-run=client", "--dry-run=server", "--dry-run=server --timeout=1m", "--timeout=1m"]
 )
@@ -415,6 +423,7 @@ async def test_uncordoned_node_fails_the_command(server: Simulation, cli: Cli) -
     assert (outcome.code, "error: n0: another client uncordoned the node" in outcome.err) == (1, True)
 
 
+@pytest.mark.long
 async def test_flags_control_eviction_order_and_the_wait_for_volumes(server: Simulation, cli: Cli) -> None:
     """When the `drain` command is run with `--last app=storage --volume-timeout=9s`, it should evict the storage pod
     last. If that pod's volume is still attached after 9 s, the command should succeed with a warning.
@@ -439,6 +448,7 @@ async def test_dry_run_changes_nothing(server: Simulation, cli: Cli, flag: str) 
     assert server.resource_version == version
 
 
+@pytest.mark.long
 async def test_json_output_covers_the_selected_nodes(server: Simulation, cli: Cli) -> None:
     """When `drain -l SELECTOR -o json` drains one matching node and times out on another, it should print one JSON
     document with the result for each of those two nodes, and exit with 1.
@@ -493,6 +503,7 @@ async def test_selector_that_matches_no_node_exits_with_0(server: Simulation, cl
     assert "or name them" in (await cli("drain", "-l", "pool=none")).error
 
 
+@pytest.mark.quick_cases(15)
 @pytest.mark.parametrize(
     ("arguments", "named"),
     [

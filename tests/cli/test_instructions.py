@@ -10,6 +10,7 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 CHECK = "--check=duration:spec.nodeDrainTimeout"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "command",
     [

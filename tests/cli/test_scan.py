@@ -136,6 +136,7 @@ UNNAMED = "namespace default has no such objects; pass -n for another namespace,
 MISSING = "(context fake) has no namespace"
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("options", "namespaces", "said"),
     [
@@ -383,6 +384,7 @@ async def test_print_rules_without_a_crd_says_that_it_needs_a_custom_resource(cl
     assert "--print-rules works only for custom resources" in found.error
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
@@ -411,6 +413,7 @@ async def test_failed_list_is_a_one_line_error(
     assert error.isprintable()
 
 
+@pytest.mark.quick_cases(13)
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -193,6 +193,7 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CASES)
 async def test_only_the_object_that_caused_the_error_is_reported(server: FakeApiServer, cli: Cli, name: str) -> None:
     """When a user pastes a decode error from a controller's log into `kube-informer scan --error`, the command should
@@ -239,6 +240,7 @@ async def test_json_report_has_stable_keys(server: FakeApiServer, cli: Cli) -> N
     assert bad["commands"][0].startswith(f"kubectl patch {resource} bad -n clusters ")
 
 
+@pytest.mark.long
 async def test_valid_objects_are_not_blamed_for_a_decode_error(server: FakeApiServer, cli: Cli) -> None:
     """When a user asks the CLI which object caused a controller's decode error, but every object in the cluster is
     valid, the CLI should report none as invalid.
@@ -252,6 +254,7 @@ async def test_valid_objects_are_not_blamed_for_a_decode_error(server: FakeApiSe
         assert (await cli("scan", "--error", line, "-o", "json")).json["bad"] == [], line
 
 
+@pytest.mark.quick_cases(12)
 @pytest.mark.parametrize(
     ("line", "specs", "possible"),
     [

@@ -33,6 +33,7 @@ async def scan(cli: Cli, log: str, *arguments: str) -> tuple[list[str | None], l
     return [error["kind"] for error in report["errors"]], fields(report["bad"])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "log",
     [
@@ -56,6 +57,7 @@ async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str)
     assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     "log",
     [
@@ -199,6 +201,7 @@ NO_ZONES = "missing field `zones` at line 1 column 9"
 ZONES = {"type": "object", "properties": {"zones": TEXT}}
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("log", "arguments", "schema", "spec", "older"),
     [

@@ -47,6 +47,7 @@ async def run_suggested_check(server, cli, inputs):
     return printed, checks, [entry["name"] for entry in report for _ in entry["problems"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("valid_objects", [0, 3])
 @pytest.mark.parametrize("text", ["photos", "s3://photos"])
 @pytest.mark.parametrize("layout", LAYOUTS)
@@ -133,6 +134,7 @@ async def scan_specs(server, cli, specs, line=DAY_IN_SPEC):
     return found.code, fields(found.json["bad"]), sorted(fields(found.json["possible"]))
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("others", [{}, {"hub": "docker.io/istio", "values.global.hub": "docker.io/istio"}])
 @pytest.mark.parametrize("retention", ["retention", "prometheus.retention", "values.prometheus.retention"])
 @pytest.mark.parametrize("holder", ["a", "c"])
@@ -189,6 +191,7 @@ async def test_entries_of_a_spec_that_is_a_map_are_confirmed(server, cli, path):
     assert await scan_specs(server, cli, specs, line) == (1, ["a spec.web.timeout", "b spec.db.timeout"], [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("parent", ["timeouts", "values.timeouts"])
 async def test_two_keys_of_one_free_form_map_are_confirmed(server, cli, parent):
     """When an error names only `spec`, and two keys of one free-form map have its string, `scan` should confirm both."""

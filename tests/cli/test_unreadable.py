@@ -53,6 +53,7 @@ def named(output: str) -> list[str]:
     return ["{namespace}/{name}".format(**one) for one in json.loads(output)["bad"]]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("message", [NOT_CONVERTED + 'Post "https://hook": EOF', NOT_DECRYPTED])
 @pytest.mark.parametrize(("count", "bad"), [(1, 1), (9, 1), (40, 20), (600, 3)])
 async def test_objects_that_break_the_list_are_all_named(
@@ -139,6 +140,7 @@ def fail_with_causes(server: FakeApiServer, reason: str, count: int) -> None:
     server.faults.add(match("list"), faults.status_answer(500, "StorageReadError", message, causes=causes), times=None)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("reason", "shown", "count"),
     [
@@ -189,6 +191,7 @@ DAMAGED_JSON = [
 ]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("sensitive", [False, True])
 @pytest.mark.parametrize("reason", DAMAGED_JSON)
 async def test_damaged_json_is_located(cli, server, caplog, reason, sensitive):
@@ -222,6 +225,7 @@ async def test_damaged_json_is_located_after_an_error_of_the_watch_cache(cli, se
     assert f"follows {keys[2]};" in (await cli("scan", str(NODEPOOLS), "-A")).error
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("padding", [0, 300_000], ids=["small", "cut off"])
 @pytest.mark.parametrize("has_gate", [False, True])
 async def test_object_without_a_kind_is_not_quoted(cli, server, has_gate, padding):

@@ -71,6 +71,7 @@ MANAGED = {
 }
 
 
+@pytest.mark.quick_cases(22)
 @pytest.mark.parametrize(
     "items",
     [
@@ -157,6 +158,7 @@ ITEM = st.sampled_from(
 )
 
 
+@pytest.mark.long
 @given(st.lists(ITEM, max_size=5), st.sampled_from([b"", b"\n", b" ", b"\r\n"]), st.permutations(BUILTIN), SIZES)
 def test_streamed_page_matches_a_full_parse(items: list[bytes], after: bytes, order: Sequence[str], size: int) -> None:
     """When a LIST response arrives in chunks of any size, the streaming decoder should give the same result as parsing
@@ -174,6 +176,7 @@ def test_streamed_page_matches_a_full_parse(items: list[bytes], after: bytes, or
     assert (page.resource_version, page.continue_token) == ("9", "t")
 
 
+@pytest.mark.long
 @given(
     st.lists(st.sampled_from([custom("a"), b"{", b"}", b",", b"},", b'{"metadata":{', b"]}", b'"', b"1"]), max_size=8)
 )
@@ -268,6 +271,7 @@ def test_object_is_invalid_one_level_beyond_the_nesting_limit(
     assert isinstance(DECODER.decode(form % deep), Withheld if beyond else Item)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 700), st.booleans()), min_size=3, max_size=30), st.integers(1, 9_000))
 def test_list_items_of_mixed_sizes_do_not_need_the_slow_fallback_parser(
     shapes: list[tuple[int, bool]], size: int
@@ -283,6 +287,7 @@ def test_list_items_of_mixed_sizes_do_not_need_the_slow_fallback_parser(
     assert scanner.call_count == 0
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("spaces", [(",", ":"), (", ", ": ")], ids=["compact", "spaces"])
 @pytest.mark.parametrize("first", ["a", "metadata", "z"])
 @given(st.permutations(["name", "managedFields", "labels", "annotations", "uid"]), st.booleans())

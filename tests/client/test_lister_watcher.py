@@ -319,6 +319,7 @@ async def test_item_with_invalid_json_is_quarantined(server: FakeApiServer, api:
     assert event.key == "team-a/x"
 
 
+@pytest.mark.long
 async def test_large_unparsable_object_does_not_block_the_loop(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -441,6 +442,7 @@ EVENTS: list[tuple[str, tuple[Any, ...], list[Any]]] = [
 ]  # fmt: skip
 
 
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize(("steps", "expected"), [row[1:] for row in EVENTS], ids=[row[0] for row in EVENTS])
 async def test_watch_lines_become_events_in_any_chunking(
     server: FakeApiServer, api: Any, steps: tuple[Any, ...], expected: list[Any]

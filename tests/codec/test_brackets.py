@@ -91,6 +91,7 @@ HOSTILE = {
 }
 
 
+@pytest.mark.quick_cases(10)
 @pytest.mark.parametrize("value", HOSTILE.values(), ids=HOSTILE)
 def test_invalid_value_does_not_affect_its_neighbours(value: bytes) -> None:
     """When one value in a JSON array or object is malformed, the splitters `elements` and `members` should still return
@@ -205,6 +206,7 @@ def scanned_end(data, stops):
     return next((scanner.at for stop in stops if scanner.find_end(data, stop)), None)
 
 
+@pytest.mark.long
 @given(VALUES.flatmap(written), st.sampled_from([b"]", b',{"next":"]"}]']))
 @example(r'{"a":["}],","\"]","\\",{"\u005d\\\"":"[{é"}]}', b"]")
 @example(r'"\\\",]"', b"]")

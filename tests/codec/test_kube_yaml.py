@@ -49,12 +49,14 @@ def _parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
         monkeypatch.delattr(yaml, "CSafeLoader", raising=False)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("text", READ)
 def test_ambiguous_values_are_read_as_kubectl_does(text: str) -> None:
     """When YAML parsers disagree about the meaning of a value, `kube_yaml.load` should read it as kubectl does."""
     assert json.dumps(kube_yaml.load(f"v: {text}")["v"]) == json.dumps(READ[text])
 
 
+@pytest.mark.quick_cases(17)
 @pytest.mark.parametrize("case", REFUSED)
 def test_error_names_the_line_without_quoting_it(case: str) -> None:
     """When YAML is invalid, the error should give the line number but not the content, which may be secret."""

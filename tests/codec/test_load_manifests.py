@@ -95,6 +95,7 @@ def canonical(value: object) -> str:
     return json.dumps(value, sort_keys=True)
 
 
+@pytest.mark.quick_cases(37)
 @pytest.mark.parametrize("text", FILES)
 def test_manifests_are_read_as_kubectl_does(text: str) -> None:
     """When `load_manifests` gets a file's content as str or bytes, it should return the objects that kubectl would
@@ -104,6 +105,7 @@ def test_manifests_are_read_as_kubectl_does(text: str) -> None:
         assert canonical(load_manifests(content)) == canonical(FILES[text])
 
 
+@pytest.mark.quick_cases(34)
 @pytest.mark.parametrize("case", INVALID)
 def test_error_gives_the_position_without_the_content(case: str) -> None:
     """When a manifest is invalid, `load_manifests` should report the position of the error. Neither the message nor the
@@ -181,6 +183,7 @@ def test_alias_limit_applies_across_documents(monkeypatch: pytest.MonkeyPatch) -
         load_manifests(document * 3)
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     "text",
     [
@@ -204,6 +207,7 @@ def test_path_argument_is_rejected_with_a_hint() -> None:
         load_manifests(Path("site.yaml"))
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("anchored", ["TEXT", "{? TEXT : 1}"], ids=["value", "key"])
 @pytest.mark.parametrize(("documents", "aliases"), [(1, 400), (4, 100)])
 def test_aliases_of_long_strings_are_limited(anchored: str, documents: int, aliases: int) -> None:

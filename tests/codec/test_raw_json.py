@@ -95,6 +95,7 @@ def test_malformed_list_response_is_rejected(body: bytes) -> None:
         raw_json.split_list(body)
 
 
+@pytest.mark.quick_cases(11)
 @SPECS
 def test_malformed_item_does_not_affect_its_neighbours(spec: bytes) -> None:
     """When one item of a LIST response is malformed, `split_list` should still return the raw bytes of every item."""
@@ -120,6 +121,7 @@ ANY_VALUE = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.lists(ANY_VALUE, max_size=4), st.integers(0, 4))
 def test_malformed_items_keep_their_positions(values: list[bytes], at: int) -> None:
     """When a LIST response contains malformed items, `split_list` should still return the bytes of every item in the
@@ -236,6 +238,7 @@ def test_malformed_event_is_rejected_without_quoting_it(line: bytes) -> None:
 # ---------------------------------------------------------------------- text, single members, Status
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("raw", "text", "strict"),
     [

@@ -1,9 +1,12 @@
 """What a program sees if it prints a part of its operator."""
 
+import pytest
+
 from tests.controller.managing import Calls, managing
 from tests.controller.operating import WEBSITES, once, website
 
 
+@pytest.mark.long
 async def test_parts_of_an_operator_have_a_readable_repr(server):
     """When a program prints its manager, controller, singleton or context, it should see a name and no module path."""
 

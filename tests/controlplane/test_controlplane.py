@@ -65,6 +65,7 @@ def test_failed_start_shows_the_log_and_stops_etcd(tmp_path: Path) -> None:
     assert not controlplane._runs(tmp_path, "etcd")
 
 
+@pytest.mark.long
 def test_killed_test_run_leaves_no_etcd_process_or_data_behind() -> None:
     """When a test run starts a temporary etcd (here a stub) and is then killed with SIGKILL, the etcd process should be
     stopped and its data directory deleted.

@@ -48,6 +48,7 @@ async def troubles(stack: AsyncExitStack) -> str:
     return server.url
 
 
+@pytest.mark.long
 async def test_messages_name_the_server_if_there_are_several(caplog: pytest.LogCaptureFixture) -> None:
     """When a process uses two API servers, each log message should start with the address of the server that it is
     about. With one server there should be no prefix.

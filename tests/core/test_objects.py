@@ -152,6 +152,7 @@ def untyped(body: dict[str, Any]) -> bytes:
     return compact({k: v for k, v in body.items() if k not in ("kind", "apiVersion")})
 
 
+@pytest.mark.long
 @given(NAMES, NAMES, BODIES)
 def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, body: dict[str, Any]) -> None:
     """When an object arrives without kind and apiVersion in a LIST and with them in a watch, `same_content` and
@@ -164,6 +165,7 @@ def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, bod
     assert content_digest(one) == content_digest(other) != 0
 
 
+@pytest.mark.long
 @given(BODIES, BODIES)
 def test_comparing_raw_json_agrees_with_comparing_parsed_dicts(one: dict[str, Any], other: dict[str, Any]) -> None:
     """When `same_content` compares two JSON documents that have no kind or apiVersion, it should give the same result
@@ -189,6 +191,7 @@ def turned(value: Any) -> Any:
     return [turned(part) for part in value] if isinstance(value, list) else value
 
 
+@pytest.mark.long
 @given(st.dictionaries(NAMES, JSON, max_size=4), st.booleans(), st.booleans(), st.booleans())
 def test_reserialized_object_has_the_same_content(
     body: dict[str, Any], escaped: bool, indented: bool, types: bool
@@ -213,6 +216,7 @@ def test_different_json_types_are_different_content(one: str, other: str) -> Non
     assert not same_content((text % one).encode(), b'{"metadata":{"name":"a"},"spec":{}}')
 
 
+@pytest.mark.long
 @given(NAMES, NAMES, BODIES, BODIES)
 def test_difference_between_a_listed_and_a_watched_object_is_detected(
     kind: str, version: str, one: dict[str, Any], other: dict[str, Any]

@@ -99,6 +99,7 @@ def test_invalid_label_selector_is_rejected(text: str):
     assert repr(text) in str(caught.value)
 
 
+@pytest.mark.long
 @given(
     wanted=st.dictionaries(
         st.from_regex(r"[a-z][a-z0-9]{0,5}", fullmatch=True), st.sampled_from(["", "a", "b"]), max_size=4

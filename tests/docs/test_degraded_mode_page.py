@@ -168,6 +168,7 @@ async def test_three_choices_before_and_after_a_restart() -> None:
         assert tables(routes.lister) == (one, one)
 
 
+@pytest.mark.long
 async def test_a_handler_misses_the_deletion_of_a_route_that_was_never_valid() -> None:
     """When a published Route is invalid at a restart and is then deleted, `keep_published` should drop it if a
     singleton or a timer calls the function. A handler is not called, as the page warns.

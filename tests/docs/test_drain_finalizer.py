@@ -49,6 +49,7 @@ async def ten_minutes_after_deletion(server, deadline=None, retry_if=""):
         yield steps[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["protected", "skipped"])
 async def test_node_stays_until_its_pod_is_gone_without_a_deadline(server, kind):
     """When a finalizer passes no deadline and returns the requeue, it should keep the Node until the pod is gone."""
@@ -60,6 +61,7 @@ async def test_node_stays_until_its_pod_is_gone_without_a_deadline(server, kind)
         assert server.objects(NODES) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["protected", "skipped"])
 async def test_retry_error_keeps_the_node_after_a_deadline(server, kind):
     """When a finalizer raises for a drain that has failed at its deadline, it should keep the Node until the pod is gone."""
@@ -72,6 +74,7 @@ async def test_retry_error_keeps_the_node_after_a_deadline(server, kind):
         assert server.objects(NODES) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "retry_if"), [("protected", ""), ("skipped", ""), ("skipped", "timed_out")])
 async def test_node_is_deleted_with_its_pod_at_a_deadline(server, kind, retry_if):
     """When a finalizer with a deadline never raises, or tests `timed_out` for a skipped pod, it should release the Node."""
@@ -80,6 +83,7 @@ async def test_node_is_deleted_with_its_pod_at_a_deadline(server, kind, retry_if
         assert (server.objects(NODES), server.on("n0")) == ([], [pod])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_node", [False, True])
 async def test_retry_error_keeps_a_machine_with_or_without_a_node(has_node):
     """When a finalizer raises for a failed drain after its deadline, it should keep the machine, and cordon nothing."""

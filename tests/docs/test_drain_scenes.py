@@ -258,6 +258,7 @@ class PoolWithoutStatus(TestManagePoolsTimesOut):
         assert "forbidden" in "".join(self.output)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("example", [BlockedPool, PoolWithoutStatus])
 async def test_blocked_pool(tmp_path, example):
     """When a PDB blocks a pool's drain, it should say so in a condition, and time out even if that write fails."""
@@ -273,6 +274,7 @@ class InvalidPool(TestManagePools):
         assert self.ready("n0")["message"].startswith("spec.nodeDrainTimeout is invalid")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["1", "-1s"])
 async def test_invalid_pool_gets_its_whole_timeout_after_the_fix(tmp_path, text):
     """When a deleted pool is invalid for longer than its timeout, it should tell the owner, and drain after the fix."""
@@ -372,6 +374,7 @@ class UncordonedByHand(TestMaintenance):
         super().check_done()
 
 
+@pytest.mark.long
 async def test_maintenance_notices_an_uncordon(tmp_path):
     """When a node that is called drained is uncordoned and gets a pod, it should be drained again."""
     await Stage(UncordonedByHand(), Scene("no other fault"), tmp_path / "scene").play()
@@ -393,6 +396,7 @@ class BlockedMaintenance(TestMaintenance):
         assert drained_condition(self.server.get(NODES, "n0"))["reason"] == "DrainBlocked"
 
 
+@pytest.mark.long
 async def test_negative_timeout_is_quarantined(tmp_path):
     """When a Maintenance has a negative timeout, it should be quarantined, and its node should not time out."""
     typo = Change(MAINTENANCES, "default/n0", {"spec": {"drainTimeout": "-1s"}})

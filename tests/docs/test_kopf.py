@@ -76,6 +76,7 @@ def finalizers(server: FakeApiServer) -> list[str]:
     return list(site["metadata"].get("finalizers", []))
 
 
+@pytest.mark.long
 async def test_kopf_handlers_can_read_informer_caches(
     kopf: Kopf, kubeconfig: Path, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -143,6 +144,7 @@ def register_publisher(kopf: Any) -> None:
         patch.status["domain"] = spec["domain"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_examples")
 async def test_migration_from_kopf_keeps_the_config_map(kopf: Kopf, kubeconfig: Path) -> None:
     """When a kopf operator is replaced by the equivalent operator from the tutorial, the ConfigMap that kopf created

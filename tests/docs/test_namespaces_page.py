@@ -48,6 +48,7 @@ async def west():
         yield server
 
 
+@pytest.mark.long
 async def test_main_survives_a_config_error_and_a_hanging_cluster(
     management, east, west, tmp_path, monkeypatch, caplog
 ):
@@ -88,6 +89,7 @@ async def test_main_survives_a_config_error_and_a_hanging_cluster(
         assert (machine["metadata"]["name"], machine["metadata"]["finalizers"]) == ("new", ["example.test/drain"])
 
 
+@pytest.mark.long
 async def test_standby_of_main_is_ready(management, east, tmp_path, monkeypatch):
     """When another replica is the leader, `main` should be ready without reading any Machine or workload cluster."""
     east.kubeconfig(tmp_path / "east")
@@ -104,6 +106,7 @@ async def test_standby_of_main_is_ready(management, east, tmp_path, monkeypatch)
     assert [one.path for one in [*management.requests, *east.requests] if "/leases" not in one.path] == []
 
 
+@pytest.mark.long
 async def test_informer_without_namespaces_is_ready_and_can_get_one(management):
     """When its placeholder namespace is removed at once, an informer should be ready without any request, and its
     controller should reconcile the objects of a namespace that is added later.
@@ -170,6 +173,7 @@ async def test_elected_manager_ends_in_an_outage_of_its_cluster(management):
             await asyncio.wait_for(run, 11)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_own_throttle", [False, True])
 async def test_drainers_share_the_throttle_of_their_metrics(east, west, has_own_throttle):
     """When `Drainer`s share their metrics, one cluster's 429 should pause the other cluster, unless each has its own

@@ -11,6 +11,7 @@ from tests.real.clusters import CRDS, NAMESPACES, cluster_of
 LONG = {"writes: register": pytest.mark.long}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("recipe", [pytest.param(name, marks=LONG.get(name, ())) for name in recipes.RECIPES])
 async def test_recipe_behaves_as_documented(recipe, tmp_path):
     """When an example program is copied unchanged from a how-to guide and run against the fake API server, it should

@@ -62,6 +62,7 @@ async def run_maintenance(server, api):
 every_async_pass = pytest.mark.parametrize("run", [run_teardown, run_maintenance])
 
 
+@pytest.mark.quick_cases(1)
 @every_async_pass
 async def test_hanging_node_delays_the_next_by_a_second(run, server):
     """When the evictions of three nodes hang, it should start one node per second, and evict the fourth node's pod."""
@@ -75,6 +76,7 @@ async def test_hanging_node_delays_the_next_by_a_second(run, server):
     assert [*server.removed] == [free]
 
 
+@pytest.mark.quick_cases(1)
 @every_async_pass
 async def test_overload_stops_the_later_nodes(run, server):
     """When the first node's eviction meets an overload, it should not have started the other nodes' evictions."""
@@ -99,6 +101,7 @@ async def test_returning_pod_shows_in_the_log(server, caplog):
     assert (len(logged), caplog.text.count("left running")) == (1, 1)
 
 
+@pytest.mark.long
 async def test_returning_pod_shows_in_the_condition(server):
     """When a pod returns to its cordoned node, maintenance.py should evict it once, and name the replacement."""
     server.pod("n0", comes_back=True, tolerations=TOLERATES)
@@ -126,6 +129,7 @@ def readme_pass(evict):
     return load("README: one_pass")["one_pass"](NAMES, evict)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [HANG, faults.NoAnswer(End.RESET)], ids=["hang", "reset"])
 async def test_blocking_pass_goes_on_without_a_response(fault, server):
     """When the first eviction times out or is reset, it should evict the other pods of all nodes, and retry soon."""
@@ -146,6 +150,7 @@ async def test_blocking_pass_goes_on_without_a_response(fault, server):
     assert requeue.delay <= 30
 
 
+@pytest.mark.long
 async def test_maintenance_withdraws_drained_for_a_pod_that_it_may_not_evict(server):
     """When a pod with an emptyDir volume arrives on a drained node, it should mark the node as blocked."""
     async with server.api_client() as api, running(run_maintenance(server, api)):

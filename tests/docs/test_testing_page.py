@@ -36,6 +36,7 @@ async def test_pod_with_a_finalizer_delays_the_drain(server: FakeApiServer) -> N
         assert (await draining).done
 
 
+@pytest.mark.long
 async def test_pod_on_an_unreachable_node_is_unconfirmed(server: FakeApiServer) -> None:
     """When an evicted pod stays Terminating on an unreachable node (Ready=Unknown), `drain` should fail and list the
     pod in `unconfirmed`, because no kubelet can confirm that it stopped.

@@ -103,6 +103,7 @@ async def test_wait_for_pods_needs_enough_ready_pods() -> None:
         assert await wait_for_pods(api, "app=web") == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
     """When no pod matches, `wait_for_pods` from docs/scripts.md should time out after five minutes. If listing pods is
     forbidden, it should raise SyncError instead.

@@ -54,6 +54,7 @@ def test_cordon_and_uncordon_patch_the_node(server, client):
         blocking.cordon(client, "three")
 
 
+@pytest.mark.quick_cases(1)
 def test_callbacks_run_in_the_calling_thread(server, evictions, client):
     """When `blocking.drain` is given `on_cordon` and `on_progress` callbacks, it should run them in the caller's
     thread. It should cordon a node only after `on_cordon` has returned.
@@ -79,6 +80,7 @@ def test_callbacks_run_in_the_calling_thread(server, evictions, client):
     assert is_cordoned(server, "one")
 
 
+@pytest.mark.quick_cases(1)
 def test_failures_raise_as_in_asyncio(server, evictions, client):
     """When a node cannot be drained or a callback raises, `blocking.drain` should raise the same exception as the
     asynchronous `drain`.
@@ -110,6 +112,7 @@ def test_arguments_are_forwarded(client, monkeypatch):
     assert blocking.drain(client, "one", **options) == options
 
 
+@pytest.mark.quick_cases(1)
 def test_ctrl_c_stops_watches_and_evictions(server, evictions, client):
     """When Ctrl-C interrupts `blocking.drain` while a PDB blocks a pod, the drain should close its watches. The pod
     should not be evicted later, even if the PDB is deleted.
@@ -131,6 +134,7 @@ def test_ctrl_c_stops_watches_and_evictions(server, evictions, client):
     assert evictions.evicted == ["default/on-two"]
 
 
+@pytest.mark.quick_cases(1)
 def test_ctrl_c_reports_the_eviction_in_flight(server, client):
     """When Ctrl-C interrupts `blocking.drain` during an eviction request, the last `on_progress` report should say that
     the pod may have been evicted.
@@ -142,6 +146,7 @@ def test_ctrl_c_reports_the_eviction_in_flight(server, client):
     assert "default/on-one (asked, and may be on its way out)" in reports[-1].message
 
 
+@pytest.mark.long
 def test_gateways_json_is_no_eviction(server, evictions, client):
     """When a gateway answers an eviction with 200 and an error, `blocking.drain` should retry that eviction."""
     answer = faults.Answer(200, b'{"error": "login required"}')
@@ -159,6 +164,7 @@ def test_string_is_no_consent(server, client):
     assert not is_cordoned(server, "one")
 
 
+@pytest.mark.long
 def test_strict_drain_checks_its_permission_before_the_cordon(server, client):
     """When a strict `blocking.drain` may not list VolumeAttachments, it should fail without cordoning the node."""
     forbidden = faults.status_answer(403, "Forbidden", "volumeattachments is forbidden")

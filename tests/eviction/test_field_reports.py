@@ -42,6 +42,7 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 # ---------------------------------------------------------------- a refused node
 
 
+@pytest.mark.long
 async def test_blocked_nodes_retry_every_30_seconds_without_delaying_other_nodes(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,6 +125,7 @@ def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expe
         assert results.requeue == expected
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("order", list(itertools.permutations(["30", "2", "raise"])), ids="-".join)
 def test_exception_for_one_node_keeps_the_requeues_of_the_others(order: tuple[str, ...]) -> None:
     """When one reconcile drains three nodes, and one drain raises while the others ask to requeue after 2 s and 30 s,
@@ -187,6 +189,7 @@ def test_requeue_delay_is_capped_only_if_the_drain_has_a_deadline(
     assert Deadline.since(began, timeout, now=START, clock=Clock()).clamp(wanted).delay == expected
 
 
+@pytest.mark.long
 async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, api: ApiClient) -> None:
     """When a PDB blocks a drain that has a two-hour timeout, the drain should end after exactly two hours, even if the
     API server takes 100 s to respond to each eviction.

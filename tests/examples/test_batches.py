@@ -39,6 +39,7 @@ def evicted_nodes(server):
     return {node for _, node, _ in server.evicted}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_running", [False, True], ids=["at startup", "while running"])
 async def test_batch_is_cordoned_before_the_first_eviction(server, is_running):
     """When cordoning a batch takes more than a second, and its first node keeps changing, it should evict nothing until
@@ -60,6 +61,7 @@ async def test_batch_is_cordoned_before_the_first_eviction(server, is_running):
     assert evicted_nodes(server) == {*BATCH}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault", [faults.status_answer(403, "Forbidden", "denied"), faults.NoAnswer(End.STALL)], ids=["rejected", "hanging"]
 )
@@ -96,6 +98,7 @@ async def test_undone_edit_does_not_pause_the_other_drains(server):
     assert evicted_nodes(server) >= {*BATCH} - {"n1"}
 
 
+@pytest.mark.long
 async def test_node_that_keeps_losing_its_annotations_holds_up_no_other(server):
     """When another client keeps removing one node's annotations, it should still drain the other nodes."""
     async with server.api_client() as api:
@@ -108,6 +111,7 @@ async def test_node_that_keeps_losing_its_annotations_holds_up_no_other(server):
     assert evicted_nodes(server) >= {*BATCH} - {"n1"}
 
 
+@pytest.mark.long
 async def test_half_cordoned_batch_is_completed_before_the_first_eviction(server):
     """When the operator restarts halfway through cordoning a batch, it should cordon the rest before it evicts."""
     program = example("maintenance")
@@ -140,6 +144,7 @@ async def test_maintenance_that_is_deleted_during_the_cordons_evicts_nothing(ser
     assert not server.asked
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("phase", ["cordons", "evictions"])
 async def test_restart_halfway_through_a_batch(server, phase):
     """When the operator restarts after half of the cordons or evictions, it should evict each pod once, and none before
@@ -172,6 +177,7 @@ def state_of(server, node):
     return drained_condition(server.get(NODES, node)).get("reason")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["slow evictions", "slow patches", "overload", "downtime"])
 async def test_waiting_for_the_batch_does_not_use_up_the_timeout(server, cause):
     """When nodes wait for their first attempt for longer than the timeout, it should still drain them. Only the node
@@ -196,6 +202,7 @@ async def test_waiting_for_the_batch_does_not_use_up_the_timeout(server, cause):
     assert [state_of(server, node) for node in BATCH].count("Drained") == len(BATCH) - failed_attempts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first_run", ["blocked", "hanging", "older copy"])
 async def test_started_timeout_survives_a_restart(server, first_run):
     """When this or an older copy of the operator has started a node's timeout, it should keep that deadline."""
@@ -218,6 +225,7 @@ async def test_started_timeout_survives_a_restart(server, first_run):
                 assert state_of(server, "n0") == state
 
 
+@pytest.mark.long
 async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
     """When the start of a node's timeout cannot be stored, it should say why, and evict only once that is repaired."""
     after_cordon = match("patch", NODES, name="n0", when=lambda _request: server.cordoned("n0"))
@@ -234,6 +242,7 @@ async def test_node_is_not_drained_without_a_stored_deadline(server, caplog):
     assert state_of(server, "n0") == "Drained"
 
 
+@pytest.mark.long
 async def test_maintenance_that_is_deleted_while_a_timeout_is_stored_evicts_nothing(server):
     """When a Maintenance is deleted during the write before a node's first attempt, it should evict no pod."""
     after_cordon = match("patch", NODES, name="n0", when=lambda _request: server.cordoned("n0"))
@@ -249,6 +258,7 @@ async def test_maintenance_that_is_deleted_while_a_timeout_is_stored_evicts_noth
     assert not server.asked
 
 
+@pytest.mark.long
 async def test_first_attempt_ends_at_the_deadline(server):
     """When a node's first eviction hangs, it should time the node out without waiting for that request."""
     server.faults.add(EVICTIONS, faults.NoAnswer(End.STALL))

@@ -95,6 +95,7 @@ class OwnClient:
             self.now += timeout
 
 
+@pytest.mark.long
 @needs_official
 @pytest.mark.parametrize(("request_number", "attempts"), [(1, [0, 1]), (2, [0, 1]), (3, [0, 30, 31]), (4, [0, 30, 31])])
 def test_own_client_notices_a_pdb_that_opens_during_a_request(request_number, attempts):

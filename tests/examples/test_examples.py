@@ -130,6 +130,7 @@ async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeAp
 # ---------------------------------------------------------------------- maintenance.py
 
 
+@pytest.mark.long
 @pytest.mark.ticking_too
 async def test_maintenance_reports_a_blocked_and_then_timed_out_drain() -> None:
     """When a PDB blocks a drain until it times out, the example maintenance operator should report first the blockage
@@ -165,6 +166,7 @@ async def test_maintenance_reports_a_blocked_and_then_timed_out_drain() -> None:
             assert await later_condition() == "NotRequested: "
 
 
+@pytest.mark.long
 async def test_maintenance_paces_each_node_separately(caplog: pytest.LogCaptureFixture) -> None:
     """When the example maintenance operator drains several nodes in one reconcile loop, each node should keep its own
     schedule. A blocked eviction is retried every 30 s and logged once, although the loop runs about every 2 s.

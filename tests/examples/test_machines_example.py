@@ -42,6 +42,7 @@ async def test_drain_resumes_as_soon_as_the_pdb_allows_it(clusters):
     assert (clusters.switched_off, names(clusters.management, MACHINES)) == ({"n0"}, set())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["emptyDir", "unreachable"])
 async def test_events_say_what_needs_a_person(clusters, cause):
     """When a drain cannot finish by itself, it should keep the Machine and say why."""
@@ -54,6 +55,7 @@ async def test_events_say_what_needs_a_person(clusters, cause):
     assert not clusters.switched_off
 
 
+@pytest.mark.long
 async def test_removing_the_node_name_releases_the_machine(clusters):
     """When the workload cluster is gone, it should keep the Machine until `spec.nodeName` is removed."""
     await clusters.workload.stop()
@@ -93,6 +95,7 @@ async def test_invalid_node_name_keeps_the_machine(clusters, caplog, node):
     assert ("informer.controller", "ERROR") in {(record.name, record.levelname) for record in caplog.records}
 
 
+@pytest.mark.long
 async def test_machine_stays_while_volume_attachments_are_forbidden(clusters, caplog):
     """When the operator may not list VolumeAttachments, it should keep the machine, and later wait for the volume."""
     caplog.set_level("INFO", "eviction.drain")
@@ -119,6 +122,7 @@ async def test_pod_that_arrives_during_the_check_of_the_volumes_is_noticed(clust
     assert (slow.hits, clusters.switched_off) == (2, set())
 
 
+@pytest.mark.long
 async def test_machine_stays_on_while_a_volume_detaches_late(clusters):
     """When a PDB blocks one pod for a while, and another pod's volume detaches later still, it should keep the machine
     on until then, even if the node is unreachable for a moment.

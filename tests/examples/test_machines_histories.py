@@ -150,6 +150,7 @@ async def test_machine_is_released_only_and_always_after_its_drain(seed):
         await check_history(clusters, seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_property_fails_with_a_deadline(seed):
     """When the example passes a deadline, it should switch off an undrained machine in the same histories."""

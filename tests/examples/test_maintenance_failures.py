@@ -50,6 +50,7 @@ async def operator():
         yield Operator(server, api)
 
 
+@pytest.mark.long
 async def test_rejected_cordon_is_paced_and_reported(operator, caplog):
     """When a cordon is rejected for ten minutes, it should send it about 23 times, warn once a minute with the node and
     the line of the write, and count as failing until a minute after the last rejection.
@@ -68,6 +69,7 @@ async def test_rejected_cordon_is_paced_and_reported(operator, caplog):
     assert "context.edit(" in linecache.getline(places[0][0], int(places[0][1]))
 
 
+@pytest.mark.long
 async def test_cordon_that_hangs_is_reported_too(operator):
     """When each attempt to cordon a node ends in a timeout, it should keep one series of failures."""
     operator.server.faults.add(match("patch", NODES, name="n0"), faults.NoAnswer(End.STALL), times=None)
@@ -86,6 +88,7 @@ async def test_cordon_that_fails_once_is_retried_after_two_seconds(operator):
         assert operator.server.cordoned("n0")
 
 
+@pytest.mark.long
 async def test_failing_status_write_does_not_hold_up_the_evictions(operator):
     """When a node's status cannot be written, it should pace that write, evict as soon as the PDB is deleted, and set the
     condition once it can.
@@ -104,6 +107,7 @@ async def test_failing_status_write_does_not_hold_up_the_evictions(operator):
         assert operator.state("n0") == "Drained"
 
 
+@pytest.mark.long
 async def test_node_is_not_released_while_it_is_called_drained(operator):
     """When a Maintenance is deleted but a node's status cannot be written, it should keep the cordon until it can."""
     server = operator.server
@@ -118,6 +122,7 @@ async def test_node_is_not_released_while_it_is_called_drained(operator):
         assert (server.cordoned("n0"), operator.state("n0")) == (False, "NotRequested")
 
 
+@pytest.mark.long
 async def test_owner_sees_an_invalid_maintenance_and_its_repair(operator):
     """When a Maintenance becomes invalid, its condition should name the field, and become true again after the repair."""
     server, resource = operator.server, operator.program.MAINTENANCES
@@ -134,6 +139,7 @@ async def test_owner_sees_an_invalid_maintenance_and_its_repair(operator):
         assert await accepted("2h") == ("Accepted", "True", False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("answer", [FORBIDDEN, faults.status_answer(404, "NotFound", "not found")], ids=["RBAC", "CRD"])
 async def test_nodes_are_drained_without_the_status_of_a_maintenance(operator, answer):
     """When the status of a Maintenance cannot be written, it should report that failure, and still drain the nodes."""

@@ -53,6 +53,7 @@ def attempts(server):
     return [request.name for request in server.requests if request.subresource == "eviction"]
 
 
+@pytest.mark.long
 async def test_evictions_resume_as_soon_as_the_pdb_allows(server):
     """When a PDB starts to allow a disruption between two eviction retries, it should finish within two seconds."""
     evictions = FakeEvictions(server)
@@ -65,6 +66,7 @@ async def test_evictions_resume_as_soon_as_the_pdb_allows(server):
     assert evictions.evicted == ["shop/a"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("change", "pdbs"),
     [(RELABELLED, 1), (RELABELLED, 2), (FINISHED, 1), (FINISHED, 2), (UNREADY, 1)],
@@ -84,6 +86,7 @@ async def test_pod_that_loses_its_protection_is_evicted_promptly(server, change,
     assert evictions.evicted == ["shop/a"]
 
 
+@pytest.mark.long
 async def test_change_during_an_attempt_is_not_missed(server):
     """When a pod is relabelled while its rejection is still in flight, the program should retry promptly afterwards."""
     evictions = FakeEvictions(server)
@@ -96,6 +99,7 @@ async def test_change_during_an_attempt_is_not_missed(server):
     assert evictions.evicted == ["shop/a"]
 
 
+@pytest.mark.long
 async def test_unrelated_changes_cause_no_extra_evictions(server):
     """When a webhook blocks a pod, neither changes of an unrelated label nor the termination of an evicted neighbour
     should shorten the node's delay.
@@ -112,6 +116,7 @@ async def test_unrelated_changes_cause_no_extra_evictions(server):
     assert sorted(attempts(server)) == ["a"] * 10 + ["b"]
 
 
+@pytest.mark.long
 async def test_lagging_cache_causes_no_second_eviction(server):
     """When a StatefulSet has replaced an evicted pod that is still in the cache, the program should not evict that name
     again, because the request would use up the disruption that the next pod needs.
@@ -132,6 +137,7 @@ async def test_lagging_cache_causes_no_second_eviction(server):
         await asyncio.wait_for(task, 5)  # the Drainer polls once the watch has not shown an eviction for 5 s
 
 
+@pytest.mark.long
 async def test_pod_that_another_client_has_replaced_is_tried_once(server):
     """When a pod in a lagging cache turns out to have been replaced, the program should not try that pod again while it
     retries a blocked neighbour.
@@ -150,6 +156,7 @@ async def test_pod_that_another_client_has_replaced_is_tried_once(server):
     assert [request.status for request in server.requests if request.name == "b"] == [429, 409]
 
 
+@pytest.mark.long
 async def test_node_that_timed_out_on_a_volume_is_not_read_in_every_pass(server):
     """When a volume is still attached after the timeout, it should check the node only every 30 seconds, and report it
     as drained once the volume has detached.

@@ -281,6 +281,7 @@ async def test_printed_script_replays_the_same_schedule() -> None:
     assert len(times[0]) > 5
 
 
+@pytest.mark.long
 def test_every_fault_test_action_has_a_hypothesis_strategy() -> None:
     """When the randomized fault tests define an action, such as writing an object or waiting, that action should have a
     Hypothesis strategy. Otherwise no random test would ever perform it.

@@ -8,6 +8,7 @@ from informer.testing import FakeApiServer, faults, match
 from tests.support import WIDGETS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("namespaces", [None, ["a", "b"]], ids=["cluster", "namespaces"])
 @pytest.mark.parametrize(("initial_list", "verb"), [("list", "list"), ("stream", "watch")])
 async def test_health_shows_the_first_list_when_wait_for_sync_returns(monkeypatch, initial_list, verb, namespaces):

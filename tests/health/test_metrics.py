@@ -134,6 +134,7 @@ async def test_duplicate_informer_labels_get_a_numbered_suffix(registry: Collect
     await two.stop()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("end", ["left", "bug"])
 async def test_stopped_or_crashed_informers_leave_no_series(registry: CollectorRegistry, end: str):
     """When an informer stops or crashes, its metrics should disappear from the Prometheus registry, even if the program

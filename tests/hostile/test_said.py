@@ -183,6 +183,7 @@ def test_malicious_objects_cannot_inject_log_lines_or_shell_commands(shell: Shel
         patches.read(words[words.index("-p") + 1])
 
 
+@pytest.mark.long
 def test_hostile_strings_still_get_a_safe_fix_command(shell: Shell):
     """When an invalid object has a valid name but a malicious map key, value, label or finalizer, `fix_commands` should
     still suggest a kubectl command that is safe to paste into a shell.
@@ -201,6 +202,7 @@ def test_hostile_strings_still_get_a_safe_fix_command(shell: Shell):
         assert shell("\n".join(commands)) == [meant(command) for command in commands]
 
 
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
 def test_corrupt_object_is_quarantined_alone_and_logged(poison: bytes, shell: Shell):
     """When one object in a LIST response contains corrupt bytes, only that object should be quarantined as invalid, and

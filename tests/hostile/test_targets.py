@@ -17,6 +17,7 @@ BODIES = st.one_of(
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", TARGETS)
 @given(body=BODIES)
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow], database=None, derandomize=True)

@@ -79,6 +79,7 @@ def sane(error: ApiError) -> None:
 # ---------------------------------------------------------------- lists
 
 
+@pytest.mark.long
 @given(st.lists(HOSTILE_ITEM, min_size=1, max_size=3), st.permutations(range(6)))
 @hostile
 def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: list[int]):
@@ -94,6 +95,7 @@ def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: 
     assert found.resource_version == "5"
 
 
+@pytest.mark.quick_cases(27)
 @pytest.mark.parametrize("where", PLACES)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
 def test_corrupt_list_item_is_never_dropped_silently(poison: bytes, where: str):
@@ -123,6 +125,7 @@ def test_corrupt_list_item_is_never_dropped_silently(poison: bytes, where: str):
         sane(error)
 
 
+@pytest.mark.long
 @given(mutated(page(GOOD)) | st.binary(max_size=60))
 @example(page(GOOD)[:-3])
 @example(b"[]")
@@ -180,6 +183,7 @@ def test_corrupt_watch_lines_lose_no_other_event_silently(items: list[bytes], ch
         assert event.resource_version or not isinstance(event, Bookmark)
 
 
+@pytest.mark.long
 @given(
     mutated(
         line("ADDED", GOOD[0]) + line("BOOKMARK", b'{"metadata":{"resourceVersion":"9"}}') + line("DELETED", GOOD[1])
@@ -254,6 +258,7 @@ HEADER = st.text(st.characters(max_codepoint=255), max_size=20) | st.sampled_fro
 )
 
 
+@pytest.mark.long
 @given(
     st.integers(100, 599).filter(lambda status: status != 200),
     mutated(json.dumps(STATUS).encode()) | st.binary(max_size=60) | ANY_STATUS,

@@ -22,6 +22,7 @@ from tests.informers.test_last_valid import Spec, Widget, widget
 from tests.support import WIDGETS
 
 
+@pytest.mark.long
 async def test_model_gives_the_same_results_as_from_the_factory() -> None:
     """When a `DegradedListerWatcher` has a model, its informer should deliver the same instances, problems and fix
     commands as a factory's informer with that model.

@@ -76,6 +76,7 @@ async def test_forbidden_watches_fall_back_to_paginated_lists() -> None:
         assert "default/new" in informer.lister
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("why", ["period", "long period", "asked", "lost event"])
 async def test_failed_relist_keeps_the_informer_unhealthy_until_a_retry_succeeds(
     why: str, caplog: pytest.LogCaptureFixture

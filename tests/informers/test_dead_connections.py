@@ -91,6 +91,7 @@ async def test_idle_watch_stays_live_without_a_relist(server: FakeApiServer, wat
     assert (len(server._list_requests()), reports) == (1, [])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("watch_timeout", "is_cut"), [(300, True), (14, False)])
 async def test_short_watch_timeout_avoids_a_proxy_idle_timeout(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, watch_timeout: float, is_cut: bool

@@ -286,6 +286,7 @@ async def test_sync_error_names_every_unsynced_informer(server: FakeApiServer, c
         assert caught.value.__cause__ is not None
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(("seconds", "shown"), [(0.25, "0.25"), (12.34, "12.3"), (999.7, "1000"), (1800, "1800")])
 async def test_time_waited_has_no_exponent(server: FakeApiServer, client, seconds, shown):
     """When `factory.wait_for_sync` times out, its error should give even a long time as a plain number."""
@@ -491,6 +492,7 @@ async def test_managed_fields_and_metadata_only_trim_objects() -> None:
         assert {"application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"} <= accept
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "settings",
     [

@@ -86,6 +86,7 @@ async def synced(wrapped: Any, **options: Any) -> AsyncIterator[SharedInformer[W
         yield informer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize("failure", ["503", "refused connection", "cut response"])
 async def test_failed_relist_keeps_no_old_objects(failure: str, initial_list: str) -> None:

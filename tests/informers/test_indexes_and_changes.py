@@ -213,6 +213,7 @@ class LargeSource:
         yield changes()
 
 
+@pytest.mark.long
 async def test_indexing_a_large_cache_does_not_block_the_loop():
     """When `add_index` is called on a cache of 50,000 objects, it should build the index without blocking the event
     loop, and include changes made in the meantime. Until then, reading the index should raise NotSyncedError.

@@ -34,6 +34,7 @@ def widget(timeout: str) -> dict[str, object]:
     return {"metadata": {"name": "x", "namespace": "a"}, "spec": {"timeout": timeout}}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("namespace", [None, ["a", "b"]])
 async def test_last_valid_state_outlives_invalid_edits_and_relists(namespace) -> None:
     """When a valid object receives two invalid edits, `last_valid` should return its valid state until it is repaired,

@@ -10,6 +10,7 @@ from tests.bench.growth_cases import per_namespace
 from tests.support import WIDGETS
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", range(10))
 async def test_index_and_health_follow_every_change(seed: int) -> None:
     """When objects change, turn invalid or are deleted, and namespaces are relisted, removed and added, `by_index`,

@@ -253,6 +253,7 @@ READS: dict[str, Callable[[InformerFactory, SharedInformer[Any]], object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("read", READS.values(), ids=READS)
 async def test_reads_in_other_threads_survive_concurrent_additions(
     factory: InformerFactory, read: Callable[..., object]
@@ -448,6 +449,7 @@ class GatedSource:
         return page
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("turns", range(5))
 async def test_cancelled_add_namespace_leaves_no_objects(server: FakeApiServer, turns: int) -> None:
     """When `informer.add_namespace()` is cancelled just as the new namespace's initial LIST returns, the informer

@@ -63,6 +63,7 @@ async def test_optional_kind_is_watched_while_installed_and_empty_otherwise(
     assert not [one for one in caplog.records if one.levelno > logging.INFO and one.name != "informer.degraded"]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("trouble", ["forbidden", "starting", "proxy", "discovered", "no discovery"])
 async def test_errors_are_not_mistaken_for_an_uninstalled_kind(
     server: FakeApiServer, factory: InformerFactory, trouble: str

@@ -51,6 +51,7 @@ async def factory(server: FakeApiServer, registry: CollectorRegistry) -> AsyncIt
         assert await factory.stopped() is None
 
 
+@pytest.mark.quick_cases(1)
 @EVERY_KIND
 async def test_removal_stops_only_that_informer(server, factory, registry, options) -> None:
     """When `factory.remove_informer()` is called, that informer should stop sending requests, calling handlers and
@@ -225,6 +226,7 @@ async def test_informer_used_by_a_drainer_cannot_be_removed(server: FakeApiServe
             await factory.remove_informer(informer)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("resource", [CLUSTERS, PODS], ids=["never synced", "synced"])
 async def test_controllers_reconcile_after_an_unused_informer_is_removed(server: FakeApiServer, resource) -> None:
     """When an informer that no controller uses is removed from a Manager's factory, the controllers should reconcile

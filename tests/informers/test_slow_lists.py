@@ -60,6 +60,7 @@ async def lose_an_event(server):
 # ---------------------------------------------------------------- slow responses
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", End)
 async def test_slow_page_that_breaks_off_is_retried_with_fewer_objects(server, end):
     """When a slow page is reset, is truncated or times out, the informer should sync after that one failure."""
@@ -73,6 +74,7 @@ async def test_slow_page_that_breaks_off_is_retried_with_fewer_objects(server, e
     assert 100 < second < 150
 
 
+@pytest.mark.long
 async def test_large_objects_on_a_later_page_never_cause_a_list_without_a_limit(server):
     """When several lists in a row break off slowly on a later page, the informer should keep shrinking the pages."""
     create(server, range(900))
@@ -85,6 +87,7 @@ async def test_large_objects_on_a_later_page_never_cause_a_list_without_a_limit(
     assert None not in limits(server)
 
 
+@pytest.mark.long
 async def test_collection_that_has_grown_is_relisted_in_pages(server):
     """When a small collection has grown too large for one response, the informer should finish its relist in pages."""
     server.faults.add(LISTS, slow_link(300_000), times=None)
@@ -171,6 +174,7 @@ async def test_one_bad_response_costs_one_small_page(server, caplog):
     assert restart.time - small_page.time == pytest.approx(0.4, abs=0.1)
 
 
+@pytest.mark.long
 async def test_later_pages_that_break_off_at_any_size_cause_a_list_without_a_limit(server):
     """When every page after the first is slow and breaks off, however small it is, the informer should sync with a list
     without a limit.
@@ -183,6 +187,7 @@ async def test_later_pages_that_break_off_at_any_size_cause_a_list_without_a_lim
     assert limits(server) == [500, 10, 500, 10, 10, None]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [15, 60])
 async def test_link_that_is_always_slow_never_retries_the_usual_size(server, seconds):
     """When a link stays slow and the objects are alike, the informer should keep its smaller pages, also in a relist."""
@@ -195,6 +200,7 @@ async def test_link_that_is_always_slow_never_retries_the_usual_size(server, sec
     assert (first, shrunken, relist) == (500, pytest.approx(125, abs=25), shrunken)
 
 
+@pytest.mark.long
 async def test_small_objects_before_large_ones_cost_one_more_attempt(server):
     """When a link stays slow but the first page has small objects, the informer should retry the usual size once, and
     not again in later relists.
@@ -212,6 +218,7 @@ async def test_small_objects_before_large_ones_cost_one_more_attempt(server):
     assert limits(server) == [500, shrunken, 500, shrunken, shrunken, shrunken]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failure", [GATEWAY_TIMEOUT, slow_link(50_000, seconds=8)], ids=["504", "cut after 8 s"])
 @pytest.mark.parametrize(
     ("on_first_page", "attempts"),
@@ -237,6 +244,7 @@ async def test_shrunken_size_returns_if_the_usual_size_keeps_failing(server, fai
     assert limits(server) == [500, 10, *attempts, 10]
 
 
+@pytest.mark.long
 async def test_shrunken_size_returns_if_a_size_in_between_keeps_failing(server):
     """When the usual size is retried, shrinks in two steps, and then always gets a 504, the informer should return to
     the small pages that had worked.
@@ -461,6 +469,7 @@ async def test_fast_list_does_not_restore_a_size_that_was_too_large():
     assert await limit_after((60, 400, BROKEN), (60, 100, too_large), (0, 50, "")) == 50
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "outage",
     [
@@ -502,6 +511,7 @@ async def test_ordinary_outages_do_not_change_the_list_requests(server, outage, 
 # ---------------------------------------------------------------- page_size
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("count", [50, 520])
 async def test_page_size_limits_the_first_list_and_relists(server, count):
     """When any page of more than 300 objects gets a 504, an informer with `page_size=100` should never request one."""

@@ -171,6 +171,7 @@ async def test_deletion_in_another_shard_is_not_reported() -> None:
                 assert [type(event) async for event in events if not isinstance(event, Bookmark)] == kinds
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("end", [End.CLOSE, End.DROP, End.RESET])
 async def test_sharded_informer_loses_no_update_when_a_busy_watch_ends(end: End) -> None:
     """When an informer caches only one shard of the objects and its watch ends right after a burst of updates, every

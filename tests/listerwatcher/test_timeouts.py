@@ -11,6 +11,7 @@ from tests.client.test_selection import event, widget
 from tests.support import WIDGETS
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize(("options", "delay"), [({}, 119), ({"request_timeout": 400}, 399)])
 async def test_responses_just_within_the_timeout_are_accepted(
@@ -49,6 +50,7 @@ def test_invalid_request_timeout_is_rejected(seconds: float) -> None:
         InformerOptions(request_timeout=seconds)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("scope", [{"namespace": "other"}, {"label_selector": "app=db"}, {"shard": Shard(0, 1000)}])
 async def test_filtered_events_keep_a_stream_alive(scope: dict[str, Any]) -> None:
     """When a streaming list delivers only objects that the informer filters out by namespace, label or shard, the

@@ -34,6 +34,7 @@ async def server() -> AsyncIterator[FakeApiServer]:
         yield server
 
 
+@pytest.mark.long
 async def test_pages_emptied_by_a_filter_do_not_fail_the_list(server: FakeApiServer) -> None:
     """When a wrapper around the ListerWatcher filters every object out of 101 consecutive pages, the informer and
     `scan` should finish the list, instead of concluding that the server sends empty pages forever.

@@ -80,6 +80,7 @@ def judge(directory, series, expressions):
     promtool(directory, "test", "rules", "generated.yaml")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", FIRING)
 def test_stuck_work_fires_its_alert(case, tmp_path):
     """When work is stuck, exactly its alert should fire in time, and keep firing after a change of leader."""
@@ -89,6 +90,7 @@ def test_stuck_work_fires_its_alert(case, tmp_path):
     judge(tmp_path, series, [{"expr": query, "eval_time": f"{at}m", "exp_samples": expected} for at in minutes])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", QUIET)
 def test_healthy_operator_fires_no_alert(case, tmp_path):
     """When an operator is getting its work done, no alert should fire at any time."""
@@ -96,6 +98,7 @@ def test_healthy_operator_fires_no_alert(case, tmp_path):
     judge(tmp_path, QUIET[case], [{"expr": query, "eval_time": "200m", "exp_samples": []}])
 
 
+@pytest.mark.long
 def test_old_timeout_fires_no_alert(tmp_path):
     """When a timeout is more than an hour old, its alert should end, and not return after failed scrapes."""
     query = 'count_over_time(ALERTS{alertstate="firing"}[135m])'

@@ -70,6 +70,7 @@ async def test_nothing_is_rolled_out(server, take_over, caplog):
     assert not caplog.records
 
 
+@pytest.mark.quick_cases(1)
 @each_shop
 async def test_share_is_still_its_own(server, take_over, name, domain):
     """When a share has changed between the versions, its old field should go, and those of others should stay."""

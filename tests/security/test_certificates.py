@@ -153,6 +153,7 @@ async def refusing(context: ssl.SSLContext, port: int) -> AsyncIterator[None]:
             serving.cancel()
 
 
+@pytest.mark.quick_cases(1)
 async def test_expired_certificate_is_reported_until_renewal(world: World, client: str):
     """When the client certificate has expired, the informer should report the TLS alert, and sync after a renewal."""
     world.install(world.old.issue("late", seconds=-60.0))
@@ -174,6 +175,7 @@ async def test_expired_certificate_is_reported_until_renewal(world: World, clien
         assert set(world.front.peers) == {"fresh"}
 
 
+@pytest.mark.quick_cases(1)
 async def test_on_unauthorized_can_renew_the_certificate(world: World, client: str):
     """When the `on_unauthorized` callback loads a new client certificate after a 401, the informers should reconnect
     with that certificate and not relist.
@@ -243,6 +245,7 @@ async def one_on_its_way(api: Any) -> AsyncIterator[Callable[[Coroutine[Any, Any
     go_on.set()
 
 
+@pytest.mark.quick_cases(1)
 async def test_renewal_during_a_list_is_a_connection_error(world: World, client: str):
     """When reloading the client certificate closes the HTTP session that a pending LIST is using, the LIST should fail
     with an ordinary connection error, and a retry should succeed.
@@ -259,6 +262,7 @@ async def test_renewal_during_a_list_is_a_connection_error(world: World, client:
         await source.list(ListOptions())
 
 
+@pytest.mark.quick_cases(1)
 async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, client: str):
     """When reloading the client certificate closes the HTTP session that an eviction request is using, `evict` should
     report a transient failure, and a retry should succeed.
@@ -277,6 +281,7 @@ async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, c
         assert (await evict(api, pod)).outcome is Outcome.EVICTED
 
 
+@pytest.mark.quick_cases(1)
 async def test_assertion_error_from_a_trace_hook_reaches_the_caller(world: World, client: str):
     """When a user's aiohttp trace hook raises AssertionError during a request, the library should pass that exception
     to the caller instead of reporting it as a connection error.
@@ -298,6 +303,7 @@ async def test_assertion_error_from_a_trace_hook_reaches_the_caller(world: World
             await evict(api, PodRef(name="web-0", namespace="default", uid="u"))
 
 
+@pytest.mark.quick_cases(1)
 async def test_mismatched_key_fails_the_renewal_and_keeps_the_client(world: World, client: str):
     """When a renewed client certificate does not match its private key, reloading should raise SSLError, and the client
     should keep working with the old certificate.

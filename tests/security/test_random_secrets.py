@@ -132,6 +132,7 @@ def manager_of(api):
     return Manager("hooks", api=api, leader_election=False, port=None, handle_signals=False)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("name", readings([]))
 async def test_secret_in_an_invalid_object_is_in_no_output(name, seed):
@@ -156,6 +157,7 @@ async def test_secret_in_an_invalid_object_is_in_no_output(name, seed):
     assert_hidden(planted, outlet)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("output", ["table", "json", "yaml"])
 @pytest.mark.parametrize("how", ["--check", "--error"])
 async def test_secret_is_not_in_the_output_of_scan(how, output, tmp_path, capsys):
@@ -173,6 +175,7 @@ async def test_secret_is_not_in_the_output_of_scan(how, output, tmp_path, capsys
     assert_hidden(planted, outlet)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_secret_in_a_rejected_write_is_in_no_output(seed):
     """When the server's rejection of a write quotes a random secret, no error, log record or Event should show a part."""

@@ -127,6 +127,7 @@ async def ask_watch(api: Any) -> None:
 ASK: dict[str, Callable[[Any], Awaitable[None]]] = {"list": ask_list, "watch": ask_watch}
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
 @pytest.mark.parametrize("verb", ASK)
@@ -148,6 +149,7 @@ async def test_redirect_to_another_host_is_not_followed(
     assert asked.headers["x-api-key"] == API_KEY, "at home it was sent"
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
 async def test_redirected_eviction_fails(client: str, code: int, ours: FakeApiServer, theirs: Stranger):
@@ -176,6 +178,7 @@ async def test_redirected_eviction_discovery_is_not_followed(client: str, ours: 
     assert theirs.untouched
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("method", ["POST", "PATCH"])
 async def test_redirected_write_is_not_followed(client: str, method: str, ours: FakeApiServer, theirs: Stranger):
@@ -231,6 +234,7 @@ async def test_client_certificate_is_not_presented_to_the_target(
     assert theirs.untouched
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_plain_client_leaks_credentials_when_it_follows_a_redirect(
     client: str, ours: FakeApiServer, authority: Authority

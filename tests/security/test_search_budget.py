@@ -66,6 +66,7 @@ def test_what_cannot_quote_the_object_stays_beyond_the_budget():
     assert (str(tier), tier.no_command) == (f'spec.tier is "Glod": {NOT_SEARCHED}', "use kubectl edit")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("backend", "dangling"), [("web", "canary"), ("backend-1", "backend-2")])
 def test_one_dangling_name_among_many_routes_stays_readable(backend, dangling):
     """When one of 20,000 routes names no backend, its reason should be readable, also once it is in the status."""
@@ -99,6 +100,7 @@ def unparsable_routes(obj):
             yield Problem(("metadata", "annotations", key), "", f"cannot find the backend number in {text!r}")
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("place", ["status", "annotation"])
 @pytest.mark.parametrize("check", [unparsable_routes, needing_the_status(unparsable_routes)], ids=["plain", "status"])
 def test_reasons_that_quote_ten_annotations_are_stored_once(place, check):
@@ -132,6 +134,7 @@ def reserved_ports(_obj):
     return [Problem(("spec", "ports", n), "80", f"the port of member {n} is not in {advice}") for n in range(100)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("place", "check", "writes", "is_hidden"),
     [

@@ -95,6 +95,7 @@ LISTS = {
 }
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("answer", LISTS)
 async def test_endless_list_response_is_cut_off(answer: str):
     """When the headers or the body of a LIST response never end, the client should raise ApiError after reading a
@@ -219,6 +220,7 @@ async def test_endless_list_item_is_cut_off_at_max_object_bytes():
     assert endless.sent < 16 * MIB
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("method", ["GET", "PATCH"])
 @pytest.mark.parametrize("status", [200, 409])
 async def test_endless_response_to_a_single_request_is_cut_off(method: str, status: int):

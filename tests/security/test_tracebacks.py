@@ -79,6 +79,7 @@ async def url(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
         await asyncio.sleep(1)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("package", ["connect", *CLIENTS, *SENDERS])
 async def test_failed_request_leaves_no_token_in_the_traceback(url: str, package: str, tmp_path: Path) -> None:
     """When an API request fails, the bearer token should appear in no exception or traceback frame. The same should
@@ -111,6 +112,7 @@ async def test_proxy_password_is_not_in_errors(url: str) -> None:
     assert leaks(caught.value) == []
 
 
+@pytest.mark.quick_cases(6)
 @needs_official
 @pytest.mark.parametrize("url", ["down", "401", "no HTTP"], indirect=True)
 @pytest.mark.parametrize("scheme", ["http", "https"])

@@ -43,6 +43,7 @@ def test_every_version_can_be_reconstructed(operations: list[tuple[str, bool, in
         assert [table.at(version) for table in history.tables] == state
 
 
+@pytest.mark.long
 @given(OPERATIONS)
 def test_replaying_the_log_yields_the_current_state(operations: list[tuple[str, bool, int]]):
     """When the changes recorded since any resourceVersion are replayed on the objects of that version, the result
@@ -61,6 +62,7 @@ def test_replaying_the_log_yields_the_current_state(operations: list[tuple[str, 
             assert objects == table.objects
 
 
+@pytest.mark.long
 @given(OPERATIONS, st.data())
 def test_versions_after_a_compaction_can_be_restored(operations: list[tuple[str, bool, int]], data: st.DataObject):
     """When a test simulates an etcd restore after a compaction, the fake API server's storage should be able to roll
@@ -95,6 +97,7 @@ def without_null(value):
     return value
 
 
+@pytest.mark.long
 @given(JSON, JSON)
 def test_merge_patch_is_idempotent(target, patch):
     """When `merge_patch` applies the same JSON merge patch a second time, it should change nothing. Applying a patch to

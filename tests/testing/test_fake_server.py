@@ -288,6 +288,7 @@ async def test_kubeconfig_has_the_url_and_the_token(server: FakeApiServer, tmp_p
         assert (await client.CoreV1Api(api).list_pod_for_all_namespaces()).items == []
 
 
+@pytest.mark.long
 @pytest.mark.real_time
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
 async def test_kubectl_can_get_patch_and_delete_objects(server: FakeApiServer, tmp_path: Path):

@@ -189,6 +189,7 @@ async def test_cut_after_bytes_truncates_an_event(server: FakeApiServer, http: H
         assert await answer.read() == b'{"type":"ADDED","object":{"api'
 
 
+@pytest.mark.long
 async def test_drip_sends_the_whole_body_at_the_given_rate(server: FakeApiServer, http: Http):
     """When a response is slowed with `faults.Drip(bytes_per_second=10)`, the whole body should arrive byte by byte at
     that rate.

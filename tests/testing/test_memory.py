@@ -287,6 +287,7 @@ async def test_cancelling_a_reader_closes_its_watch(source: FakeListerWatcher):
 OPERATIONS = st.lists(st.tuples(st.sampled_from("abc"), st.sampled_from(["1", "2", None])), max_size=25)
 
 
+@pytest.mark.long
 @settings(deadline=None, max_examples=60)
 @given(before=OPERATIONS, after=OPERATIONS, limit=st.sampled_from([None, 1, 2]))
 def test_paginated_list_followed_by_a_watch_misses_no_change(before, after, limit):

@@ -37,6 +37,7 @@ async def test_sleep_is_virtual():
     assert time.monotonic() - began < 60
 
 
+@pytest.mark.long
 @given(delays=st.lists(st.integers(0, 10**9).map(lambda ms: ms / 1000), max_size=20))
 def test_timers_fire_in_order(delays: list[float]):
     """When several tasks call `asyncio.sleep` on the library's virtual-time event loop, they should wake shortest sleep
@@ -95,6 +96,7 @@ async def test_real_time_marker_runs_a_test_with_the_real_clock():
     assert abs(now() - datetime.now(UTC)) < timedelta(minutes=1)
 
 
+@pytest.mark.long
 async def test_simulated_clock_does_not_advance_while_tcp_data_is_in_transit():
     """When a TCP server and its client both run on `VirtualTimeLoop`, the loop should not advance its simulated clock
     while data is in transit between them.

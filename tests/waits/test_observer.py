@@ -268,6 +268,7 @@ async def test_repeated_waits_log_the_same_warning_once_a_minute(caplog) -> None
         assert "failure 1 in a row" in caplog.text, "a minute later"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("recreated", [False, True])
 @pytest.mark.parametrize("polling", [False, True])
 async def test_slow_predicate_does_not_miss_a_job_that_completed_in_time(recreated, polling) -> None:

@@ -209,6 +209,7 @@ async def test_malformed_object_is_not_reported_as_deleted() -> None:
             await wait_for_deletion(api, JOBS, "bad", namespace="shop", timeout=600)
 
 
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize("moment", ["before a single look", "before the wait", "while watching", "while polling"])
 @pytest.mark.parametrize(
     ("raw", "error", "message"),

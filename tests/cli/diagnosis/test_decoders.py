@@ -100,6 +100,7 @@ def errors_in(text: str) -> list[Clues]:
     return Log.read(io.BytesIO(text.encode())).errors
 
 
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
 def test_decode_error_is_parsed_the_same_in_every_log_format(text: str, clues: Clues) -> None:
     """When a controller logs the same decode error as plain text, klog, logfmt or JSON, parsing each log should give
@@ -116,6 +117,7 @@ def test_every_pattern_has_an_example() -> None:
     assert left == []
 
 
+@pytest.mark.quick_cases(17)
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
 def test_wrapped_or_truncated_log_line_is_not_misread(text: str, clues: Clues) -> None:
     """When the library parses a decode error from a controller's log, line wrapping should not change which invalid
@@ -145,6 +147,7 @@ def test_repeated_errors_are_reported_once() -> None:
     assert errors_in(f"{first}\n{second}\n") == errors_in(log)
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) -> None:
@@ -168,6 +171,7 @@ def test_values_that_resemble_timestamps_are_not_deduplicated() -> None:
     assert [clues.value for clues in errors_in(log)] == values
 
 
+@pytest.mark.long
 def test_oversized_log_is_read_in_bounded_memory() -> None:
     """When the library searches a huge controller log for decode errors, it should bound its memory use by skipping
     overlong lines and capping the number of errors, and report that it did so.

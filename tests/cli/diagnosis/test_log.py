@@ -115,6 +115,7 @@ def plain(line: str) -> str:
     return line.replace("\x1b[96m", "").replace("\x1b[36m", "").replace("\x1b[0m", "")
 
 
+@pytest.mark.long
 def test_decode_error_is_parsed_the_same_in_a_noisy_line_wrapped_log() -> None:
     """When a user pastes a controller's decode error with log prefixes, terminal line wrapping and unrelated lines
     around it, parsing that text should give the same result as parsing the error alone.

@@ -225,6 +225,7 @@ async def test_blocking_client_is_rejected(client: str) -> None:
             make()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("name", ["CoreV1Api", "CustomObjectsApi"])
 async def test_api_object_is_accepted_as_a_client(client: str, server: FakeApiServer, api: Any, name: str) -> None:
     """When ApiListerWatcher or InformerFactory gets a CoreV1Api or CustomObjectsApi instead of an ApiClient, it should

@@ -86,6 +86,7 @@ async def test_exec_plugin_runs_once_for_all_informers(client: str, server: Fake
     assert home.runs.read_text() == "xx", "once by the client, once after the 401s"
 
 
+@pytest.mark.quick_cases(1)
 async def test_relative_plugin_is_found_in_a_merged_kubeconfig(
     client: str, server: FakeApiServer, home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -104,6 +105,7 @@ async def test_relative_plugin_is_found_in_a_merged_kubeconfig(
         assert api.configuration.api_key["BearerToken"] == "Bearer t-2"
 
 
+@pytest.mark.quick_cases(1)
 async def test_unchanged_token_raises_the_401_and_logs_advice(
     client: str, server: FakeApiServer, home: Home, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -120,6 +122,7 @@ async def test_unchanged_token_raises_the_401_and_logs_advice(
     assert "t-1" not in caplog.text
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("refused", "offered", "accepted"),
     [
@@ -144,6 +147,7 @@ async def test_token_of_another_subject_is_not_adopted(
         assert api.configuration.api_key["BearerToken"] == f"Bearer {offered if accepted else refused}"
 
 
+@pytest.mark.quick_cases(1)
 async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, server: FakeApiServer, home: Home) -> None:
     """When a token gets a 401 and could have come from either of two kubeconfig users, the client should not refresh
     it, because that might switch identities. With only one candidate, it should load that user's token.
@@ -164,6 +168,7 @@ async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, ser
             assert api.configuration.api_key["BearerToken"] == f"Bearer {after}", users
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("content", ["", "[]", "contexts: 5", "contexts: [{}]", "a: [", "\xff"])
 async def test_malformed_kubeconfig_does_not_mask_the_401(
     client: str, server: FakeApiServer, home: Home, content: str

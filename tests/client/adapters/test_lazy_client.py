@@ -73,6 +73,7 @@ async def requests_for_a_new_pod(server, name):
     return found
 
 
+@pytest.mark.long
 async def test_unused_api_client_is_never_created(server, manager, created):
     """When a Manager has `lazy_api=True` and the caller never accesses `manager.api`, the Manager should win leader
     election, watch and write without creating a kubernetes-asyncio ApiClient.
@@ -83,6 +84,7 @@ async def test_unused_api_client_is_never_created(server, manager, created):
     assert created == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("ask", [lambda manager: manager.api, lambda manager: manager.factory.api_client])
 @also_by_default
 async def test_lazy_api_client_is_created_once_and_picks_up_a_rotated_token(server, manager, created, tmp_path, ask):
@@ -102,6 +104,7 @@ async def test_lazy_api_client_is_created_once_and_picks_up_a_rotated_token(serv
     assert manager.api.rest_client.pool_manager.closed
 
 
+@pytest.mark.quick_cases(1)
 @also_by_default
 async def test_custom_header_and_token_apply_to_later_requests(server, manager):
     """When the caller sets a header and a token on the lazily created `manager.api`, the Manager should send both with
@@ -115,6 +118,7 @@ async def test_custom_header_and_token_apply_to_later_requests(server, manager):
     assert manager.leads
 
 
+@pytest.mark.long
 @also_by_default
 async def test_call_api_wrapper_sees_later_requests(server, manager):
     """When a user wraps `manager.api.call_api` on a running Manager, for example to trace requests, the Manager's own
@@ -131,6 +135,7 @@ async def test_call_api_wrapper_sees_later_requests(server, manager):
     assert len(methods) == len(requests)
 
 
+@pytest.mark.long
 @also_by_default
 async def test_custom_session_carries_later_requests(server, manager):
     """When the caller replaces the aiohttp session of the lazily created ApiClient `manager.api`, the Manager should
@@ -154,6 +159,7 @@ async def test_first_access_from_a_thread_or_after_stop_raises(manager, created)
     assert created == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lazy_api", [False])
 async def test_default_client_is_created_at_once_but_bypassed(server, manager, created):
     """When a program has not read `manager.api`, the default client should exist for any thread, but carry no request."""

@@ -51,6 +51,7 @@ async def ask_borrowed(client):
     return True
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("settings", "headers"),
     [
@@ -238,6 +239,7 @@ async def test_401_is_retried_with_a_new_token(server):
     assert server.tokens == ["1", "2"]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
 @pytest.mark.parametrize(
     ("names", "settings", "accepted"),
@@ -294,6 +296,7 @@ async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
         assert (await ask_official(client), await ask_borrowed(client)) == (True, True)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("setting", ["cert_file", "key_file"])
 async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, authority, setting):

@@ -69,6 +69,7 @@ async def failure(kubeconfig: Any, **allowed: bool) -> str:
     return str(error)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("together", [False, True])
 async def test_client_certificate_is_presented_without_a_file(
     server: FakeApiServer, authority: Authority, home: Path, together: bool

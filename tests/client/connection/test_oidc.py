@@ -77,6 +77,7 @@ users:
 NEW = "        id-token: ID\n        refresh-token: REFRESH\n"
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(("start", "line_break"), [("", "\n"), ("\ufeff", "\r\n")])
 @pytest.mark.parametrize(
     "tokens",
@@ -104,6 +105,7 @@ async def test_storing_tokens_preserves_the_rest_of_the_file(
     assert path.read_bytes() == content(new)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(("indent", "by"), [(None, "Zoë"), ("\t", "🙂")])
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
 async def test_saving_renewed_tokens_keeps_a_kubeconfig_in_json_format(
@@ -171,6 +173,7 @@ async def test_kubeconfig_is_written_in_place_after_ebusy_but_not_after_enospc(
     assert list(path.parent.iterdir()) == [path]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
 async def test_read_only_kubeconfig_keeps_tokens_in_memory(
     provider: Provider, path: Path, caplog: pytest.LogCaptureFixture, token: str | None
@@ -233,6 +236,7 @@ async def test_tokens_of_another_subject_are_left_alone(provider: Provider, path
     assert (path.read_bytes(), len(provider.issued), "theirs" in provider.received) == (content, 2, False)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("meanwhile", ["", "users: [", None], ids=["empty", "half", "missing"])
 async def test_tokens_are_stored_once_the_file_is_complete(
     provider: Provider, path: Path, meanwhile: str | None
@@ -253,6 +257,7 @@ async def test_tokens_are_stored_once_the_file_is_complete(
     assert (stored(path)["refresh-token"], len(provider.received)) == (provider.refresh_token, 2)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
 async def test_restored_kubeconfig_does_not_reuse_a_refresh_token(
     provider: Provider, path: Path, token: str | None

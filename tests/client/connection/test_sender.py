@@ -76,6 +76,7 @@ async def test_changed_token_file_is_reloaded(server, path):
     assert [headers["Impersonate-User"] for headers in server.headers] == ["viewer"] * 4
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("kind", SENDERS)
 async def test_rotated_client_certificate_is_used_once_its_key_matches(server, path, authority, kind):
     """When a client certificate file is rotated before its private key file, this library's HTTP client should keep
@@ -102,6 +103,7 @@ async def test_rotated_client_certificate_is_used_once_its_key_matches(server, p
     assert front.peers == ["old", "old", "new"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.every_host
 async def test_closing_a_tls_watch_does_not_wait_for_the_server(server, path, authority):
     """When a watch over TLS is closed, its socket should be closed without waiting for the server."""
@@ -116,6 +118,7 @@ async def test_closing_a_tls_watch_does_not_wait_for_the_server(server, path, au
                 os.fstat(descriptor)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", SENDERS)
 async def test_many_watches_do_not_block_other_requests(path, kind):
     """When 200 watches are open on one client, it should deliver events to each and still complete other requests."""
@@ -205,6 +208,7 @@ AWKWARD = ["a/b", "../b", "a/../..", "a?b=c", "100%", "%2F", "%2e%2e", "a+b c", 
 PREFIXES = ["", "/", "/k8s/clusters/c-1", "/a%2Fb/é/", "/a/../b;c"]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("prefix", PREFIXES)
 async def test_awkward_names_and_parameters_reach_the_server_unchanged(server, path, prefix):
     """When a name, a selector or a continue token has a reserved character, the server should decode the same value,

@@ -45,6 +45,7 @@ async def test_a_quiet_stream_is_read_at_once(pauses: list[float]) -> None:
     assert max(await delays(pauses)) == 0
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 async def test_a_busy_stream_is_read_in_batches() -> None:
     """When watch events arrive 1 ms apart, the watch should deliver them in batches, delaying no event by more than 20
@@ -56,6 +57,7 @@ async def test_a_busy_stream_is_read_in_batches() -> None:
     assert single == 0
 
 
+@pytest.mark.long
 async def test_full_batch_is_read_before_the_delay_ends() -> None:
     """When a busy watch has accumulated a full batch (`BUSY_BYTES`), it should deliver those events without waiting for
     the rest of the 20 ms batching delay.
@@ -64,6 +66,7 @@ async def test_full_batch_is_read_before_the_delay_ends() -> None:
     assert max(found[:-2]) < 0.005
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 async def test_batched_events_arrive_within_20_ms_despite_processing_time() -> None:
     """When a busy watch is read in batches, each event should arrive within 20 ms of the write that caused it, even if
@@ -72,6 +75,7 @@ async def test_batched_events_arrive_within_20_ms_despite_processing_time() -> N
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 @pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
 async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:

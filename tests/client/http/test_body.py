@@ -79,6 +79,7 @@ LINE = st.binary(max_size=12).map(lambda line: line.replace(b"\n", b"")) | st.sa
 )
 
 
+@pytest.mark.long
 @given(st.lists(LINE, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40))
 def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes, sizes: list[int]) -> None:
     """When a watch response arrives in arbitrary chunks, the line reader should split it only at newline bytes. Any
@@ -96,6 +97,7 @@ def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes
     assert reader.delivered == len(kept)
 
 
+@pytest.mark.long
 @given(st.lists(LINE, min_size=1, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40), st.data())
 def test_line_reader_can_return_the_current_line_and_remaining_body(
     lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject
@@ -269,6 +271,7 @@ async def answer(
     await asyncio.sleep(0.01)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [0, 400, 5_000])
 @pytest.mark.parametrize("end", ["plain", "TLS", "abrupt"])
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])

@@ -119,6 +119,7 @@ async def test_every_page_arrives(
             assert await count(ApiListerWatcher(api, WIDGETS)) == megabytes * ITEMS_PER_MB
 
 
+@pytest.mark.long
 async def test_large_list_succeeds_on_retry_behind_a_proxy_that_disconnects(
     tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:

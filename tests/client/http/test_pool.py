@@ -60,6 +60,7 @@ async def test_watches_do_not_exhaust_the_connection_pool(
         await server.wait_until(lambda: server.open_connections == 0)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("package", ["connect", *CLIENTS])
 @pytest.mark.parametrize("change", ["header", "session", "session with a trace"])
 async def test_custom_session_applies_to_every_request(
@@ -94,6 +95,7 @@ async def test_custom_session_applies_to_every_request(
         assert [one.headers.get("x-gateway") for one in server.requests] == ["1"] * (6 + 6 + 3)
 
 
+@pytest.mark.long
 async def test_lease_renewal_bypasses_a_full_pool() -> None:
     """When the caller's own requests fill the client's connection pool, LeaderElector should still renew its Lease on
     time instead of queueing behind them.

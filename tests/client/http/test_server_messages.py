@@ -25,6 +25,7 @@ def rejected(message, code=422, *, field="", **options):
     return error_of(code, json.dumps(status).encode(), **options)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "secret", [SECRET, "hunter \"}]}' \\ ]\n  hunter", "hunter " * 100_000], ids=["URL", "brackets", "large"]
 )
@@ -137,6 +138,7 @@ def test_warning_follows_the_same_rule(caplog):
     assert caplog.messages[0].endswith("spec.url: Invalid value: *** (36 characters): deprecated")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "unit",
     [
@@ -172,6 +174,7 @@ def invalid_keys(keys):
     return error_of(422, json.dumps(status).encode())
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("escaped_quote", ["\\'", '\\"'])
 def test_unclosed_string_extends_to_the_end(escaped_quote):
     """When an object has a string that is never closed, a bracket in that string should not end the object."""
@@ -185,6 +188,7 @@ def test_apostrophe_in_a_closed_string_keeps_the_explanation():
     assert message == "POST: spec: Invalid value: {...}: it isn't allowed"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("count", "end"), [(1000, '"k_999": not a key]'), (1001, '"k_999" (and more)')])
 def test_message_ends_after_its_limit_of_values(count, end):
     """When a message has more than 1,000 rejected values, it should end with the last one that was read, and say so."""
@@ -200,6 +204,7 @@ def test_cause_after_the_largest_object_stays():
     assert message == "POST: spec: Invalid value: {...}: field is immutable"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "message",
     [
@@ -217,6 +222,7 @@ def test_end_of_a_huge_message_reveals_nothing(message, sensitive):
     assert "hunter" not in repr(vars(rejected(text, sensitive=sensitive)))
 
 
+@pytest.mark.long
 def test_causes_end_after_their_limit_of_characters():
     """When the causes have more than 2 MiB together, the error should keep only the first ones."""
     causes = [{"message": "x" * (1 << 20)}] * 10

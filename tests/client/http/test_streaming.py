@@ -172,6 +172,7 @@ def sensitive_error(field, message):
     return api_errors.status_error(WHAT, 422, json.dumps(STATUS | status).encode(), {}, sensitive=True)
 
 
+@pytest.mark.quick_cases(19)
 @pytest.mark.parametrize("field", ["token", "data.a b", "data[a]", "spec.type", "spec.metadata.name", "keys[1]"])
 @pytest.mark.parametrize(
     "message",
@@ -225,6 +226,7 @@ def test_hidden_duplicate_keeps_the_next_error(item):
     assert str(error).endswith("value: (not shown: the resource is sensitive), spec.a[b-c]: Required value")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("stray", ["", '"'])
 def test_thousand_repeated_values_are_hidden(stray):
     """When an error repeats a thousand rejected strings, even after a stray quote, it should hide every one."""

@@ -64,6 +64,7 @@ async def serving(tls, respond):
         await asyncio.sleep(60)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("reader", ["list", "write"])
 async def test_body_that_ends_with_its_connection_is_read(reader, tls, kubeconfig, send):
     """When the response to a list or a write ends with its TLS connection, the client should read all of it."""

@@ -46,6 +46,7 @@ async def test_each_object_is_reconciled_at_startup_and_after_a_change(server: F
         assert runs[3:] == ["shop/b"]
 
 
+@pytest.mark.long
 async def test_reconciles_wait_for_informers_and_handlers_to_sync(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -12,6 +12,7 @@ from tests.controller.operating import WEBSITES
 FIELDS = ["finalizers", "uid", "deletionTimestamp", "resourceVersion"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("dropped", [*([field] for field in FIELDS), FIELDS], ids="+".join)
 async def test_decode_cannot_hide_what_a_finalizer_needs(server, dropped):
     """When `decode` drops an object's finalizers, UID, version or deletionTimestamp, a controller should still keep the

@@ -46,12 +46,14 @@ def raising(error, after=0):
     return fail
 
 
+@pytest.mark.long
 async def test_one_retry_is_at_the_deadline(server):
     """When reconciles fail after a requeue with a deadline, one retry should be at it, and the others back off."""
     times = await times_around_a_deadline(server, raising(RuntimeError()))
     assert [time for time in times if time > 400] == [439, 600, 739, 1039, 1339]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("error", "expected"),
     [
@@ -64,12 +66,14 @@ async def test_deadline_shortens_a_delay_but_adds_no_retry(server, error, expect
     assert await times_around_a_deadline(server, raising(error)) == expected
 
 
+@pytest.mark.long
 async def test_deadline_that_passes_during_a_failing_reconcile(server):
     """When the deadline passes while a reconcile is failing, the retry should follow at once, and only once."""
     errors = [raising(RetryError(delay=560)), raising(RetryError(delay=800), after=20), raising(RetryError(delay=1000))]
     assert await times_around_a_deadline(server, *errors) == [0, 30, 590, 610]
 
 
+@pytest.mark.long
 async def test_retry_after_outlasts_the_deadline(server):
     """When the server has asked for a wait that ends after the deadline, the retry should wait for it."""
     throttled = ApiError("slow down", status=429, reason="TooManyRequests", retry_after=50)
@@ -137,6 +141,7 @@ async def by_index(config_maps):
     config_maps.lister.by_index("seconds", "1", require_complete=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("read", "value"),
     [(list_all, "1"), (wrap, "1"), (in_a_thread, "1"), (by_index, "1"), pytest.param(by_index, "1m", id="unindexed")],
@@ -150,6 +155,7 @@ async def test_repair_ends_the_backoff(server, read, value, options):
     assert delay <= 1.1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["deleted", "relabelled"])
 async def test_backoff_ends_when_the_invalid_object_leaves_the_read(server, how):
     """When the invalid object no longer matches the read, the reconcile should run although another is still invalid."""
@@ -170,6 +176,7 @@ async def test_backoff_ends_when_the_invalid_object_leaves_the_read(server, how)
     assert delay <= 1.1
 
 
+@pytest.mark.long
 async def test_end_of_an_outage_ends_the_backoff(server):
     """When the watch is back after an outage, the failed reconcile should run within a second."""
     clock = asyncio.get_running_loop().time
@@ -200,6 +207,7 @@ async def test_lasting_cause_keeps_the_backoff(server):
     assert [round(later - earlier, 1) for earlier, later in pairwise(times)] == [0.2 * 2**n for n in range(9)]
 
 
+@pytest.mark.long
 async def test_many_repairs_cause_one_retry(server):
     """When 200 invalid objects are repaired one after another, only the last repair should cause a retry."""
     for number in range(200):
@@ -215,6 +223,7 @@ async def test_many_repairs_cause_one_retry(server):
         assert len(times) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_terminal", [False, True], ids=["success", "TerminalError"])
 async def test_reconcile_without_a_retry_is_not_repeated(server, is_terminal):
     """When a reconcile has caught the error, and then succeeded or failed for good, a repair should not repeat it."""
@@ -230,6 +239,7 @@ async def test_reconcile_without_a_retry_is_not_repeated(server, is_terminal):
         assert await delays_after(times, lambda: store(server, "c", "1s")) == []
 
 
+@pytest.mark.long
 async def test_other_failure_backs_off_after_the_repair(server):
     """When a reconcile tolerates the error and fails for another reason, a repair should cause only one more retry."""
 

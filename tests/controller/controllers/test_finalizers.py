@@ -30,6 +30,7 @@ async def test_removed_finalizer_is_restored_despite_the_update_filter(server):
     assert (clean_up.call_count, len(server.objects(WEBSITES))) == (1, 0)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("metadata_only", [False, True])
 @pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
 async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadata_only):

@@ -75,6 +75,7 @@ async def test_manager_does_not_become_leader_until_a_required_cache_syncs(serve
         assert runs
 
 
+@pytest.mark.long
 async def test_forbidden_informer_blocks_only_its_own_controller(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -136,6 +137,7 @@ async def test_reconciles_in_an_added_namespace_wait_for_the_owned_objects_cache
         assert runs == ["a/w", "b/w"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("optional", [True, False])
 async def test_missing_crd_blocks_reconciles_unless_optional(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, optional: bool
@@ -206,6 +208,7 @@ async def test_failed_relist_delays_only_the_reconciles_that_need_it(
         assert runs == ["a/w", "b/w"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("offset", [0.5, 1.0, 1.5, 2.0])
 async def test_fully_synced_standby_acquires_the_lease_before_a_partly_synced_one(
     server: FakeApiServer, offset: float

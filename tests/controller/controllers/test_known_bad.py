@@ -14,6 +14,7 @@ from tests.controller.operating import WEBSITES, operating
 FINALIZER = "example.test/dns"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_wrapped", [False, True], ids=["last in the list", "inside the first check"])
 async def test_only_the_finalizer_runs_until_the_key_is_released(server, is_wrapped):
     """When two keys are known-bad, only a finalizer should see their objects, and a released one should be checked."""

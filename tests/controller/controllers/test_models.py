@@ -154,6 +154,7 @@ async def story(typed: bool, selector: str) -> tuple[list[str], list[str]]:
         return calls, sorted(f"{one.method} {one.path}" for one in server.requests)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("selector", ["", "!out"])
 async def test_operator_behaves_the_same_with_typed_and_untyped_objects(selector: str) -> None:
     """When the same operator runs with and without `model=` (typed objects), its callbacks should be called in the same
@@ -302,6 +303,7 @@ async def test_invalid_secret_is_logged_without_its_values(
     assert "c2Vj" not in caplog.text
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 @pytest.mark.parametrize("typed", [True, False], ids=["its own model", "that of another informer"])
 async def test_typed_spec_is_written_with_its_original_json_keys(

@@ -33,6 +33,7 @@ class Slow(list):
         self.append(obj.key)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("workers", "finished"), [(4, 4), (100, 100)])
 async def test_calls_share_the_workers(server, workers, finished):
     """When 100 deleted objects each need 30 s, it should handle as many at once as there are workers."""
@@ -79,6 +80,7 @@ async def test_recreated_object_waits_for_each_call(server):
     assert log == ["shop/a", "gone 0", "gone 1", "gone 2", "shop/a"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("failure", "text"),
     [(OSError("no such host"), "no such host"), (asyncio.CancelledError(), "from inside"), (None, "longer than 10 s")],

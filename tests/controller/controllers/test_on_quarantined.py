@@ -111,6 +111,7 @@ async def test_condition_follows_a_mistake_and_its_repair(server, changed):
         assert (ready(server)["status"], ready(server)["observedGeneration"]) == ("True", 3)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("outlet", ["log", "Event"])
 @pytest.mark.parametrize("then", ["nothing", "edit", "recreation"])
 async def test_fix_command_outlasts_the_status_write(server, caplog, outlet, then):
@@ -139,6 +140,7 @@ async def test_fix_command_outlasts_the_status_write(server, caplog, outlet, the
     assert passes == (then == "nothing")
 
 
+@pytest.mark.long
 async def test_nothing_is_written_without_the_function(server):
     """When a controller has no such function, it should never write to an invalid object."""
     server.create(WEBSITES, website(ttl="1"))
@@ -148,6 +150,7 @@ async def test_nothing_is_written_without_the_function(server):
     assert (operator.calls, writes(server)) == ([], [])
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_stored_summary_does_not_change_the_next_one(server, library):
     """When a model rejects an object and the summary is stored in its status, it should stay the same summary."""
@@ -280,6 +283,7 @@ async def test_mistake_during_a_reconcile_ends_with_a_marked_object(server):
     assert (ready(server)["status"], ready(server)["observedGeneration"]) == ("False", 2)
 
 
+@pytest.mark.long
 async def test_neither_function_inherits_the_failures_of_the_other(server):
     """When a failing object is quarantined or repaired, it should be handled at once, with `context.failures` at 0."""
 
@@ -296,6 +300,7 @@ async def test_neither_function_inherits_the_failures_of_the_other(server):
             assert operator.calls == [(role, "a", 0)]
 
 
+@pytest.mark.long
 async def test_rejected_write_backs_off_until_it_succeeds(server):
     """When the server rejects the status with 422, it should back off, and stop counting as failing after a success."""
     server.create(WEBSITES, website(ttl="1"))
@@ -323,6 +328,7 @@ def no_bare_age(obj):
     return [Problem((), "", "the age needs a unit")] if b'"age":"1"' in obj.raw else []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("check", [checks.duration("status.age"), no_bare_age], ids=["path", "no path"])
 async def test_alternating_with_the_reconcile_counts_as_a_fight(server, check, caplog):
     """When the reconcile writes an invalid field and the function repairs it, it should back off and warn."""
@@ -340,6 +346,7 @@ async def test_alternating_with_the_reconcile_counts_as_a_fight(server, check, c
     assert "keeps repeating a write" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", [None, TerminalError("no"), RuntimeError("no")], ids=repr)
 @pytest.mark.parametrize("seconds", [0, 1], ids=["at once", "after the watch event"])
 async def test_object_that_its_reconcile_breaks_is_marked_once(server, error, seconds):
@@ -359,6 +366,7 @@ async def test_object_that_its_reconcile_breaks_is_marked_once(server, error, se
     assert operator.calls == [("reconcile", "a", 0), ("report", "a", 0)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", [TerminalError("no"), RuntimeError("no")], ids=repr)
 async def test_alternating_with_a_failing_reconcile_backs_off(server, error):
     """When the reconcile writes an invalid field and then fails, and the function repairs it, it should back off."""
@@ -402,6 +410,7 @@ async def test_function_can_repair_the_spec(server):
     assert server.get(WEBSITES, "a", namespace="shop")["spec"]["ttl"] == "1h"
 
 
+@pytest.mark.long
 async def test_owner_who_keeps_making_mistakes_is_no_fight(server, caplog):
     """When an annotation is broken and repaired again and again, it should show each state at once, and not warn."""
     server.create(WEBSITES, website())
@@ -511,6 +520,7 @@ async def test_many_invalid_objects_cost_one_write_each_and_let_others_pass(serv
     assert (writes(server), reads(server)) == ([], [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", [{"ttl": "1d"}, {"domain": "other.test"}], ids=["other problem", "same problem"])
 async def test_mass_edit_of_invalid_objects_lets_a_new_object_pass(server, change):
     """When many objects are edited and stay invalid, it should reconcile a new valid object before most of them."""
@@ -528,6 +538,7 @@ async def test_mass_edit_of_invalid_objects_lets_a_new_object_pass(server, chang
     assert operator.count("report") == 100
 
 
+@pytest.mark.long
 async def test_wrong_program_marks_every_object_until_it_is_corrected(server):
     """When a check rejects every object, it should mark all unless `max_bad` is set. A correct program unmarks them."""
     for name in "abc":
@@ -542,6 +553,7 @@ async def test_wrong_program_marks_every_object_until_it_is_corrected(server):
         assert [ready(server, name)["status"] for name in "abc"] == [expected] * 3
 
 
+@pytest.mark.long
 async def test_only_the_leader_calls_the_function(server):
     """When two replicas run, it should be called in the leader, and in the other only after a failover."""
     server.create(WEBSITES, website(ttl="1"))

@@ -23,6 +23,7 @@ def resize(server, size):
     server.patch(WEBSITES, "a", {"spec": {"size": size}}, namespace="shop")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("lag", [0, 2])
 @pytest.mark.parametrize("verb", ["patch", "patch_status"])
 async def test_user_edit_just_before_a_noop_patch_is_reconciled(server, verb, lag):
@@ -81,6 +82,7 @@ async def test_requested_delay_does_not_apply_to_the_next_error(server, error):
     assert reconcile.call_count == 3
 
 
+@pytest.mark.long
 async def test_requeue_resets_the_failure_count(server):
     """When a reconcile fails twice and then returns a requeue, the requeued reconcile should see no failures."""
     outcomes = [RetryError("not yet"), KeyError("a bug"), Requeue.after(600), TerminalError("never")]
@@ -100,6 +102,7 @@ async def test_requeue_resets_the_failure_count(server):
     assert failures == [0, 1, 2, 0]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("event", ["recreated", "terminating"])
 async def test_failure_count_resets_when_an_object_is_recreated_or_terminating(server, event):
     """When an object whose reconciles keep failing is recreated or starts terminating, its failure count, which

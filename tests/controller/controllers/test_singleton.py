@@ -120,6 +120,7 @@ async def test_failures_are_retried_logged_and_counted(server: FakeApiServer, ca
     assert "patch_object" in caplog.text
 
 
+@pytest.mark.long
 async def test_singleton_waits_for_every_namespace(server: FakeApiServer) -> None:
     """When one reconcile loop handles all objects together (`Manager.singleton`), it should not run until the cache has
     synced in every watched namespace. Otherwise it would act on an incomplete set of objects.

@@ -87,6 +87,7 @@ async def candidates(*apis: Any, **settings: Any) -> AsyncIterator[list[Candidat
         await asyncio.gather(*(one.task for one in made), return_exceptions=True)
 
 
+@pytest.mark.long
 async def test_standby_takes_over_a_released_lease(server: FakeApiServer, api: Any) -> None:
     """When the leader shuts down cleanly, it should release the Lease, and a standby replica should become the leader
     within one retry period.
@@ -107,6 +108,7 @@ async def test_standby_takes_over_a_released_lease(server: FakeApiServer, api: A
         assert lease(server)["leaseTransitions"] == 1
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("error", [ValueError("a bug"), asyncio.CancelledError(), KeyboardInterrupt()])
 async def test_lease_is_released_if_the_block_raises(server: FakeApiServer, api: Any, error: BaseException) -> None:
     """When the code inside `async with elector.lead()` raises, the elector should release the Lease and propagate the
@@ -146,6 +148,7 @@ async def test_lease_has_the_fields_that_client_go_writes(server: FakeApiServer,
     }
 
 
+@pytest.mark.long
 async def test_renewals_keep_the_labels_of_the_lease(server: FakeApiServer, api: Any) -> None:
     """When another client adds a label to the Lease, the leader should keep renewing the Lease without removing the
     label.
@@ -211,6 +214,7 @@ async def test_leader_survives_renewal_failures_within_the_deadline(
         assert leader.until is None
 
 
+@pytest.mark.quick_cases(1)
 async def test_outage_cancels_the_block_at_the_renew_deadline(server: FakeApiServer, api: Any) -> None:
     """When no Lease renewal succeeds before the renew deadline, `LeaderElector` should cancel the body of `async with
     elector.lead()`, raise NotLeaderError, and leave the Lease to expire.
@@ -282,6 +286,7 @@ async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, 
     await server.wait_until(lambda: server.open_connections == 0, timeout=10)
 
 
+@pytest.mark.quick_cases(1)
 async def test_response_just_before_the_deadline_renews_the_lease(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -297,6 +302,7 @@ async def test_response_just_before_the_deadline_renews_the_lease(
     assert caplog.text.count("tries again: no answer") == 1
 
 
+@pytest.mark.long
 async def test_leader_survives_many_failed_renewals_within_the_deadline(server: FakeApiServer) -> None:
     """When over a hundred Lease renewals in a row get a 503, but the server recovers before the renew deadline, the
     leader should keep its leadership.
@@ -322,6 +328,7 @@ async def test_rejected_renewals_cause_few_requests_and_log_lines(
     assert caplog.text.count("could not renew") == 2
 
 
+@pytest.mark.quick_cases(1)
 async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiServer, api: Any) -> None:
     """When the last successful Lease renewal had a slow response, the leader should step down 10 s (the renew deadline)
     after it sent that request, and not 10 s after the response.
@@ -336,6 +343,7 @@ async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiSer
         assert leader.until == pytest.approx(server.requests[renewed].time + 10, abs=0.01)
 
 
+@pytest.mark.quick_cases(1)
 async def test_standby_counts_the_duration_from_the_response(server: FakeApiServer, api: Any) -> None:
     """When a standby's first GET of another replica's Lease takes 4 s, the standby should wait a full lease duration
     from the response, and not from the request, before it takes over.
@@ -349,6 +357,7 @@ async def test_standby_counts_the_duration_from_the_response(server: FakeApiServ
         assert start + 4 + 15 <= standby.since <= start + 4 + 15 + 2
 
 
+@pytest.mark.quick_cases(1)
 async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> None:
     """When a leader misses its renew deadline, it should leave the Lease to expire instead of releasing it, because the
     program's threads may still be writing.
@@ -363,6 +372,7 @@ async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> 
         assert lease(server)["holderIdentity"] == leader.elector.identity
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("steps", range(6))
 async def test_opting_out_of_lease_release_survives_a_double_cancellation(
     server: FakeApiServer, api: Any, steps: int
@@ -397,6 +407,7 @@ async def test_leader_stops_if_another_process_holds_the_lease(server: FakeApiSe
         assert lease(server)["holderIdentity"] == "go"
 
 
+@pytest.mark.long
 async def test_leader_recreates_a_deleted_lease(server: FakeApiServer, api: Any) -> None:
     """When the Lease is deleted and no other candidate acquires it, the leader should recreate the Lease and keep its
     leadership.
@@ -432,6 +443,7 @@ async def test_leader_survives_lost_responses(server: FakeApiServer, api: Any) -
         assert leader.until is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_lease_is_renewed_despite_an_exhausted_connection_pool(server: FakeApiServer, package: str) -> None:
     """When a hanging request occupies the only connection in the API client's pool, `LeaderElector` should still
@@ -453,6 +465,7 @@ async def test_lease_is_renewed_despite_an_exhausted_connection_pool(server: Fak
         await asyncio.wait([silent])
 
 
+@pytest.mark.long
 async def test_elector_accepts_a_wrapped_client(server: FakeApiServer, api: Any) -> None:
     """When `LeaderElector` is given a wrapper that delegates to an ApiClient, the elector should acquire and renew the
     Lease as usual, and leave the ApiClient open afterwards.
@@ -484,6 +497,7 @@ async def test_silent_connection_is_replaced_before_the_deadline(server: FakeApi
         assert leader.until is None
 
 
+@pytest.mark.quick_cases(1)
 async def test_leaving_the_election_closes_all_connections(server: FakeApiServer, api: Any) -> None:
     """When a leader and its standby replicas stop taking part in leader election, they should leave no connection to
     the API server open.
@@ -534,6 +548,7 @@ async def test_lease_is_released_despite_a_late_renewal() -> None:
     assert server.lease["spec"]["holderIdentity"] == ""
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "trouble",
     [
@@ -589,6 +604,7 @@ async def test_check_raises_after_the_block_has_ended(server: FakeApiServer, api
         leadership.check()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("error", [None, ValueError("while cleaning up")])
 async def test_lost_lease_is_raised_despite_a_swallowed_cancellation(
     server: FakeApiServer, api: Any, error: Exception | None
@@ -630,6 +646,7 @@ async def test_traceback_of_a_lost_lease_omits_the_cancellation(server: FakeApiS
     assert "".join(traceback.format_exception(caught.value)).count("Traceback") == 1
 
 
+@pytest.mark.quick_cases(1)
 async def test_outer_cancellation_wins_over_a_lost_lease(server: FakeApiServer, api: Any) -> None:
     """When a leader's asyncio task is cancelled just as the renew deadline passes, the task should end with
     CancelledError instead of NotLeaderError.
@@ -644,6 +661,7 @@ async def test_outer_cancellation_wins_over_a_lost_lease(server: FakeApiServer, 
         assert leader.until == pytest.approx(renewal.time + 10, abs=0.01)
 
 
+@pytest.mark.long
 async def test_standby_logs_the_holder_once(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
     """When another process holds the Lease, a waiting candidate should log the holder's identity only once."""
     caplog.set_level("INFO")
@@ -654,6 +672,7 @@ async def test_standby_logs_the_holder_once(server: FakeApiServer, api: Any, cap
     assert len([one for one in caplog.records if one.name == "informer.leaderelection"]) == 1
 
 
+@pytest.mark.long
 async def test_standby_logs_a_missing_permission_once(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -707,6 +726,7 @@ async def test_defaults_are_a_unique_identity_and_the_pods_namespace(
         assert "shop/operator" in repr(LeaderElector(api, "operator"))
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("lazy_api", [False, True])
 @pytest.mark.parametrize(
     ("context", "pod", "is_ambiguous"), [("ops", "", True), ("default", "", False), ("ops", "default", False)]
@@ -866,6 +886,7 @@ async def test_suspension_past_the_deadline_ends_the_leadership(
     assert (now() - woke <= 2, fatal) == (True, [])
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
 async def test_leader_survives_a_short_suspension_unless_renewals_are_failing(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
@@ -886,6 +907,7 @@ async def test_leader_survives_a_short_suspension_unless_renewals_are_failing(
         assert leader.until is not None
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
 async def test_suspension_is_noticed_without_the_boottime_constant(api, monkeypatch):
     """When Python was built without `time.CLOCK_BOOTTIME`, the elector should lead, and still notice a suspension."""

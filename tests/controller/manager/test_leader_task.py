@@ -37,6 +37,7 @@ async def test_task_starts_after_the_sync_and_is_not_restarted_if_it_returns(ser
     assert counts == [1]
 
 
+@pytest.mark.long
 async def test_failed_task_is_restarted_with_backoff(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
     """When a background task registered with `Manager.task` keeps failing, the manager should restart it with
     exponential backoff. The backoff should be reset if the task then runs for an hour without failing.

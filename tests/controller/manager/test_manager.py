@@ -29,6 +29,7 @@ def election(**options: Any) -> dict[str, Any]:
     return {"leader_election": True} | options
 
 
+@pytest.mark.long
 async def test_only_the_leader_reconciles_until_the_standby_takes_over(server: FakeApiServer) -> None:
     """When two replicas use leader election, only the leader should reconcile, and the standby should take over within
     five seconds after the leader stops.
@@ -73,6 +74,7 @@ async def test_new_leader_relists_before_reconciling(server: FakeApiServer) -> N
     assert domains == ["new"]
 
 
+@pytest.mark.long
 async def test_new_leader_uses_its_cache_if_the_relist_fails(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -159,6 +161,7 @@ async def test_lease_is_not_released_if_a_reconcile_outlasts_the_grace_period(se
     assert server.objects(LEASES)[0]["spec"]["holderIdentity"]
 
 
+@pytest.mark.long
 @pytest.mark.real_time
 @pytest.mark.parametrize("when", ["before the sync", "while it runs"])
 async def test_sigterm_ends_the_block_without_an_error(server: FakeApiServer, when: str) -> None:
@@ -395,6 +398,7 @@ async def test_duplicate_controller_name_is_rejected(server: FakeApiServer) -> N
         await asyncio.sleep(1)
 
 
+@pytest.mark.long
 async def test_each_object_is_reconciled_by_exactly_one_shard(server: FakeApiServer) -> None:
     """When two replicas of an operator divide the objects into shards, exactly one replica should reconcile each
     object. If a ConfigMap owned by an object is deleted, the same replica should recreate it.
@@ -725,6 +729,7 @@ async def test_stop_returns_after_the_manager_is_cancelled_twice(server: FakeApi
         assert ended == ["a"]
 
 
+@pytest.mark.long
 async def test_leaving_the_block_stops_run_in_another_task(server: FakeApiServer) -> None:
     """When an exception ends an `async with Manager(...)` block while another task awaits `Manager.run`, the manager
     should finish the reconcile in progress and release its Lease. `Manager.run` should then return.

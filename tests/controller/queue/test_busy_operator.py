@@ -21,6 +21,7 @@ def create_websites(server, count):
     return names
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_twenty_objects_keep_retrying(server):
     """When twenty objects raise `RetryError` with the default settings, it should retry each with backoff."""
@@ -35,6 +36,7 @@ async def test_twenty_objects_keep_retrying(server):
     assert calls == dict.fromkeys(names, 7)
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_hundred_objects_keep_polling(server):
     """When a hundred objects return `Requeue.after(1)`, it should reconcile each once a second."""
@@ -51,6 +53,7 @@ async def test_hundred_objects_keep_polling(server):
     assert calls == dict.fromkeys(names, 3)
 
 
+@pytest.mark.long
 @pytest.mark.every_host
 async def test_busy_operator_finishes_every_object(server):
     """When reconciles and cleanups fail and requeue with jitter, it should finish and delete every object on every

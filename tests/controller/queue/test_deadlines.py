@@ -50,6 +50,7 @@ class Polling(list):
         return None if self.deadline.expired else self.deadline.clamp(Requeue.after(30))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("seconds", "calls"), [(10, [0, 10]), (100, [0, 60, 100])])
 @pytest.mark.parametrize("kind", ["controller", "singleton", "finalizer"])
 async def test_long_backoff_does_not_delay_a_deadline(server, kind, seconds, calls):
@@ -70,6 +71,7 @@ async def test_long_backoff_does_not_delay_a_deadline(server, kind, seconds, cal
     assert polling == calls
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("through", ["PassResults", "evict_node", "Drainer.step"])
 async def test_blocked_drain_times_out_on_time(through):
     """When a PDB blocks a drain that a singleton with a long backoff runs, it should notice the timeout on time."""
@@ -95,6 +97,7 @@ async def test_blocked_drain_times_out_on_time(through):
     assert calls == [0, 10]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.ticking_too
 async def test_deadline_that_expires_during_a_reconcile_causes_one_prompt_reconcile(server):
     """When a deadline expires during a reconcile and is still passed afterwards, it should shorten only one delay."""
@@ -202,6 +205,7 @@ async def pass_over(deadlines: list[Deadline], rng: random.Random, floor: float 
     return soonest(*map(Deadline.clamp, deadlines, wanted, strict=True)) if floor is None else results.requeue
 
 
+@pytest.mark.quick_cases(11)
 @pytest.mark.parametrize("seed", range(100))
 async def test_any_backoff_notices_every_deadline_without_a_hot_loop(seed):
     """When backoffs, deadlines, floors and slow passes are combined, it should start a pass within 0.2 s of each deadline

@@ -41,6 +41,7 @@ class Busy:
         return Deadline.since(now(), seconds, now=now(), clock=self.clock)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("deleted_at", [None, 5.5], ids=["before the start", "while it is waiting"])
 async def test_only_the_first_cleanup_goes_first(server, deleted_at):
     """When an object is being deleted, its first cleanup should go before the waiting keys, but not the retry."""
@@ -62,6 +63,7 @@ async def test_only_the_first_cleanup_goes_first(server, deleted_at):
     assert cleaned_up_at <= (deleted_at or 0) + 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay", [600, 1], ids=["delayed", "already waiting"])
 async def test_only_the_first_reconcile_after_a_deadline_goes_first(server, delay):
     """When a requeue's deadline passes, its key should go first once. The expired deadline should not do that again."""

@@ -58,6 +58,7 @@ async def test_clock_may_tick_while_the_timer_is_set(delay):
     assert list(await hand_out(queue, 2)) == ["a", "b"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.every_host
 async def test_many_delayed_keys_need_few_timers():
     """When 1,000 keys are due within 0.2 s, it should set fewer than three timers for each on every real loop."""
@@ -81,6 +82,7 @@ async def test_timer_does_not_spin(delay):
         assert 1 <= call_at.call_count <= 2
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("seed", range(10))
 async def test_no_key_is_early_late_or_forgotten(seed):

@@ -39,6 +39,7 @@ async def seconds_waited(server, resource, write, **options):
     return round(starts[1] - starts[0])
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("options", "expected"),
     [

@@ -230,6 +230,7 @@ async def test_apply_after_a_delete_is_sent_despite_a_stale_cache(server: FakeAp
     assert writes(server) == [patch, delete, patch]
 
 
+@pytest.mark.long
 async def test_write_honors_retry_after_until_its_timeout(server: FakeApiServer) -> None:
     """When `Context.patch_status` keeps getting a 429 with Retry-After, it should keep retrying at the requested
     interval, and fail the reconcile only once the write times out.
@@ -474,6 +475,7 @@ def exactly(value: Any) -> Any:
     return [exactly(one) for one in value] if isinstance(value, list) else (type(value), value)
 
 
+@pytest.mark.long
 @given(JSON, st.dictionaries(st.sampled_from("abc"), JSON, max_size=3))
 def test_is_noop_agrees_with_the_result_of_the_merge(found: Any, patch: Any) -> None:
     """When `is_noop` is given an object and a JSON merge patch, it should return True if and only if the patch would

@@ -135,6 +135,7 @@ async def test_invalid_object_raises_quarantined_error(server):
     assert "kubectl patch" in caught.value.entry.fix_commands()[0]
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("resource", [SECRETS, VAULTS], ids=str)
 @pytest.mark.parametrize("model", [Numbers, PydanticNumbers, Validated, "corrupt", "error page"], ids=str)
 async def test_errors_contain_no_sensitive_values(server, caplog, resource, model):

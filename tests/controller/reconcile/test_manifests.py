@@ -48,6 +48,7 @@ async def test_kinds_of_one_api_version_share_a_discovery_request(server):
     assert [request.path for request in server.requests if not request.verb] == ["/api/v1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [faults.Pass(), faults.status_answer(503, "ServiceUnavailable", "down")])
 async def test_failed_discovery_is_rate_limited(server, fault):
     """When a kind is not served or discovery is down, 2,000 calls of `Context.resource_for` in 20 s should send only
@@ -213,6 +214,7 @@ async def test_resource_that_supports_get_is_preferred_if_two_share_a_kind(serve
         assert await step(gadgets_or_error) == GADGETS
 
 
+@pytest.mark.quick_cases(10)
 @pytest.mark.parametrize(
     ("manifest", "error", "message"),
     [

@@ -49,6 +49,7 @@ async def error_of(server: FakeApiServer, path: str, fault: faults.Fault) -> Api
     return raised.value
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("case", NOT_ABOUT_THE_OBJECT | ABOUT_THE_OBJECT)
 async def test_404_means_gone_only_if_its_status_says_so(server: FakeApiServer, case: str) -> None:
     """When a request gets a 404, `is_gone` should be true only if the response is a Kubernetes Status about the object,
@@ -81,6 +82,7 @@ def test_404_error_created_in_code_counts_as_a_deleted_object() -> None:
     assert not is_gone(not_served("the server has no widgets"))
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("case", NOT_ABOUT_THE_OBJECT)
 async def test_a_finalizer_retries_its_delete(server: FakeApiServer, case: str) -> None:
     """When a finalizer's cleanup function tries to delete a ConfigMap and gets a 404 from a proxy, the controller

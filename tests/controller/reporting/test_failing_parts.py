@@ -78,6 +78,7 @@ async def test_failing_part_reaches_the_gauges_and_an_event(server, operator):
     assert ("ApiError (HTTP 403)" in event["message"], "hunter2" in str(event)) == (True, False)
 
 
+@pytest.mark.long
 async def test_throttled_part_keeps_its_series(operator):
     """When a throttle lets a part fail in only one of 15 passes, it should not take the clean passes for a recovery."""
     async with operator(every(2, lambda number: number % 15 or fail(KeyError()))) as gauges:
@@ -85,6 +86,7 @@ async def test_throttled_part_keeps_its_series(operator):
         assert gauges() == (1, 300)
 
 
+@pytest.mark.long
 async def test_throttled_part_that_is_slow_to_fail_keeps_its_series(operator):
     """When each attempt of a throttled part hangs until after the quiet time, it should still continue the series."""
     numbers = itertools.count()
@@ -100,6 +102,7 @@ async def test_throttled_part_that_is_slow_to_fail_keeps_its_series(operator):
         assert gauges() == (1, 3 * 90)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("retry_errors_in", [0, 30, 200])
 async def test_series_ends_after_a_quiet_time(operator, retry_errors_in):
     """When a part stops failing, its age should stop too, and it should count for 30 s more than `retry_errors_in`."""
@@ -111,6 +114,7 @@ async def test_series_ends_after_a_quiet_time(operator, retry_errors_in):
         assert gauges() == (0, 0)
 
 
+@pytest.mark.long
 async def test_series_lasts_until_a_later_reconcile_has_finished(operator):
     """When passes are rare and slow, a part should count as failing until a pass has finished without its failure."""
     numbers = itertools.count()
@@ -128,6 +132,7 @@ async def test_series_lasts_until_a_later_reconcile_has_finished(operator):
         assert gauges() == (0, 0)
 
 
+@pytest.mark.long
 async def test_single_failure_never_grows_old(server, operator):
     """When a part fails once and no reconcile follows, it should count as failing, but reach no alert or Event."""
 
@@ -165,6 +170,7 @@ async def raised_again():
     results.raise_errors()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("one_pass", [nested, in_thread, in_executor, raised_again])
 async def test_part_counts_wherever_its_block_runs(server, operator, one_pass):
     """When a block is nested, runs in a thread, or also fails the reconcile, it should count the key once."""
@@ -180,6 +186,7 @@ async def test_part_counts_wherever_its_block_runs(server, operator, one_pass):
     assert [(event["reason"], event["count"]) for event in server.objects(EVENTS)] == [("ReconcileFailed", 1)]
 
 
+@pytest.mark.long
 async def test_ever_changing_parts_do_not_add_up(server, operator):
     """When each pass fails on another node, it should have no old failure and no Event."""
     async with operator(every(2, lambda number: fail(KeyError(), f"node-{number}"))) as gauges:
@@ -187,6 +194,7 @@ async def test_ever_changing_parts_do_not_add_up(server, operator):
         assert (gauges(), server.objects(EVENTS)) == ((1, 0), [])
 
 
+@pytest.mark.long
 async def test_random_errors_stay_below_the_alert(operator, caplog):
     """When 2 % of the visits to 200 nodes fail at random, the oldest failure should stay below the alert's 15 minutes."""
     caplog.set_level(logging.ERROR, "eviction.drain")
@@ -272,6 +280,7 @@ async def test_task_that_outlives_its_reconcile_does_not_count(operator, caplog)
         assert (gauges(), len(warnings(caplog))) == ((0, 0), 3)
 
 
+@pytest.mark.long
 async def test_exceptions_and_old_parts_are_not_kept(server, caplog):
     """When many parts have failed, it should keep none of their exceptions, and drop each part once it is quiet."""
     caplog.set_level(logging.ERROR, "eviction.drain")
@@ -291,6 +300,7 @@ async def test_exceptions_and_old_parts_are_not_kept(server, caplog):
         assert controller._failing.parts._by_key == {}
 
 
+@pytest.mark.long
 async def test_repeated_failure_gets_one_warning_a_minute(operator, caplog):
     """When an error repeats with a new request ID, it should warn once a minute, and log the repeats at DEBUG."""
     caplog.set_level(logging.DEBUG, "eviction.drain")
@@ -315,6 +325,7 @@ def fail_elsewhere(error):
         raise error
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "failures",
     [

@@ -32,6 +32,7 @@ def site(server):
     return server.create(WEBSITES, website() | {"status": {"members": {"a": {"x": 1, "y": 1}, "b": {}}, "other": 1}})
 
 
+@pytest.mark.long
 async def test_replace_removes_concurrently_added_fields(server):
     """When another client adds a key to a status map before each attempt of `patch_status(replace=True)`, the map
     should still end up with only the caller's keys.
@@ -46,6 +47,7 @@ async def test_replace_removes_concurrently_added_fields(server):
     assert server.objects(WEBSITES)[0]["status"] == {"members": {"a": {"x": 2}}, "other": 1}
 
 
+@pytest.mark.long
 async def test_patches_succeed_on_a_constantly_changing_object(server):
     """When another client edits the spec just before each PATCH request, a patch of a status field should succeed all
     the same. A patch of the finalizers, which replaces a list, should keep trying until those edits pause.
@@ -101,6 +103,7 @@ async def test_patch_of_a_recreated_object_raises_409(server):
         await once(server, act)
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("parts", "named", "level", "runs"),
     [
@@ -135,6 +138,7 @@ async def test_first_conflict_after_other_failures_is_logged_at_info(server, cap
     assert [one.levelname for one in caplog.records] == ["INFO", "INFO", "ERROR", "INFO"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("what", ["namespace", "object"])
 async def test_failures_caused_by_a_deletion_log_no_warning(server, caplog, what):
     """When a reconcile's writes fail because the namespace is terminating or the reconciled object was deleted, the
@@ -161,6 +165,7 @@ async def test_failures_caused_by_a_deletion_log_no_warning(server, caplog, what
     assert caplog.text == ""
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("status", [409, 429, 500, 503])
 @pytest.mark.parametrize("seconds", [5, 60])
 async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
@@ -186,6 +191,7 @@ async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
     assert max(failures) == (seconds > 30)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("elect", [False, True])
 async def test_lost_lease_of_another_elector_is_logged(server, caplog, elect):
     """When a reconcile or a task raises NotLeaderError while its manager is the leader, it should be logged as an error."""

@@ -48,6 +48,7 @@ async def test_event_gives_the_reason_of_a_check(server):
     assert "1d" not in message
 
 
+@pytest.mark.quick_cases(2)
 @each_library
 @pytest.mark.parametrize("hint", [Duration, Duration | None])
 async def test_event_gives_the_reason_of_a_model(server, library, hint):
@@ -59,6 +60,7 @@ async def test_event_gives_the_reason_of_a_model(server, library, hint):
     assert UNKNOWN_UNIT in message
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("check", "value", "reason"),
     [
@@ -79,6 +81,7 @@ def own_check(reason, **options):
     return lambda _obj: [Problem(("spec", "ttl"), '"3weeks"', reason, "a time", **options)]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("check", "summary"),
     [
@@ -131,6 +134,7 @@ async def test_constant_reason_survives_a_copy_in_the_object(server):
     assert entry.safe_summary == UNKNOWN_UNIT
 
 
+@pytest.mark.long
 async def test_repaired_object_gets_a_normal_event(server):
     """When an object with the Event `Unreadable` is repaired, it should get the Event `Readable`, once per repair."""
     server.create(WEBSITES, website())
@@ -143,6 +147,7 @@ async def test_repaired_object_gets_a_normal_event(server):
             assert sorted(reasons(server)) == [("Normal", "Readable", count), ("Warning", "Unreadable", count)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "steps",
     [["delete"], ["delete", "create"], ["24h", "1d"], ["24h", "1d", "delete"]],
@@ -193,6 +198,7 @@ async def test_object_is_readable_once_every_informer_accepts_it(server):
     assert ("Normal", "Readable", 1) in reasons(server)
 
 
+@pytest.mark.long
 async def test_each_of_many_recovered_objects_gets_its_event(server):
     """When 300 objects recover at once, it should give each its Event, and not hold up a new warning meanwhile."""
     names = [f"site-{number}" for number in range(300)]

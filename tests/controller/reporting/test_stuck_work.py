@@ -46,6 +46,7 @@ def touch(server, name, **spec):
     server.patch(WEBSITES, name, {"spec": spec or {"touched": now().isoformat()}}, namespace="shop")
 
 
+@pytest.mark.long
 async def test_failing_keys_count_until_they_succeed_or_are_deleted(server, gauge):
     """When reconciles raise anything, their keys should count as failing until they succeed or are deleted, and the age
     should be that of the oldest series.
@@ -93,6 +94,7 @@ async def test_invalid_replacement_ends_the_series_of_failures(server, gauge):
         assert [event["reason"] for event in server.objects(EVENTS)] == ["Unreadable"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("finalizer", [FINALIZER, "example.test/former"])
 @pytest.mark.parametrize("refresh", ["1m", "1"], ids=["valid", "quarantined"])
 async def test_age_of_a_terminating_object_survives_a_restart(server, gauge, finalizer, refresh):
@@ -154,6 +156,7 @@ async def test_unselected_object_counts_as_terminating(server, gauge, end):
         assert (gauges.oldest_terminating_seconds, gauges.failing_keys) == (0, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("error", "cause"),
     [
@@ -182,6 +185,7 @@ async def test_object_that_fails_for_a_minute_gets_one_event(server, error, caus
     assert [event["count"] for event in server.objects(EVENTS)] == [2]
 
 
+@pytest.mark.long
 async def test_expected_and_short_failures_get_no_event(server):
     """When an object raises only `RetryError`, or succeeds between its failures, it should get no Event."""
 
@@ -218,6 +222,7 @@ async def test_reconcile_that_ignores_its_cancellation_counts_as_failing(server,
         assert gauge("failing_keys") == 0
 
 
+@pytest.mark.long
 async def test_failing_task_counts_until_it_keeps_running(server):
     """When a task of the leader keeps failing, it should count as a failing key until it has run for five minutes."""
     registry, errors = CollectorRegistry(), [OSError()]
@@ -240,6 +245,7 @@ async def test_failing_task_counts_until_it_keeps_running(server):
     assert read("failing_keys") is None
 
 
+@pytest.mark.long
 async def test_lasting_retry_error_is_named_once_above_info(server, caplog):
     """When a key has raised `RetryError` for ten minutes, one warning should name it, and none a key that recovered."""
     errors = {"lasting": RetryError(), "brief": RetryError()}
@@ -253,6 +259,7 @@ async def test_lasting_retry_error_is_named_once_above_info(server, caplog):
     assert line.startswith("controller websites: shop/lasting failed: RetryError")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["fails on", "keeps running", "returns"])
 async def test_lasting_retry_error_of_a_task_is_named_once_above_info(server, caplog, end):
     """When a task has raised `RetryError` for ten minutes, one warning should name it, unless it has recovered."""
@@ -294,6 +301,7 @@ async def test_stopped_manager_does_not_look_leaderless(server):
     assert registry.get_sample_value("informer_leader", {"manager": "websites"}) is None
 
 
+@pytest.mark.long
 async def test_many_failures_do_not_hold_up_the_programs_events(server):
     """When many objects fail at once, the program's own Event should still arrive promptly, and each should get one."""
     names = [f"w{number}" for number in range(300)]
@@ -314,6 +322,7 @@ async def test_many_failures_do_not_hold_up_the_programs_events(server):
     assert {event["involvedObject"]["name"] for event in server.objects(EVENTS)} == {"healthy", *names}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("end", ["change", "deletion", "removed namespace"])
 async def test_object_that_is_unselected_while_terminating_is_watched(server, gauge, end):
     """When an object whose cleanup has failed for good stops matching the selector, the controller should still notice

@@ -66,6 +66,7 @@ def recreate(server, **metadata):
 # ---------------------------------------------------------------------- what each kind of cache costs
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("cache", "again", "changed", "restarted"),
     [

@@ -45,6 +45,7 @@ async def test_apply_escapes_what_yaml_would_alter_or_reject(server, verb, data,
     assert expected in await sent_body(server, verb, data)
 
 
+@pytest.mark.quick_cases(1)
 @on_both_verbs
 async def test_apply_escapes_nothing_else(server, verb):
     """When a body has other characters, including emoji and text that looks like an escape, it should be plain JSON."""

@@ -42,6 +42,7 @@ def create_gadget(server) -> None:
     create(server, INITIAL)
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "6"))))
 async def test_random_concurrent_edits_are_not_lost(server, library, seed):

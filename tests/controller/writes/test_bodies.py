@@ -171,6 +171,7 @@ async def test_utc_suffix_of_each_write_method_is_stable(server, call, zone):
     assert await write(server, call, datetime(2030, 1, 2, tzinfo=UTC)) == f"2030-01-02T00:00:00{zone}"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("package", CLIENTS)
 async def test_kubernetes_client_model_can_be_applied(server, package):
     """When `Context.apply` is given a `V1ConfigMap` from a supported Kubernetes Python client instead of a dict, it

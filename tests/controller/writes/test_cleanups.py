@@ -79,6 +79,7 @@ def deleting_claim(**options):
     return deleting(CLAIMS, "data-db-1", **options)
 
 
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize("foreign", [None, False])
 @pytest.mark.parametrize("manager", [KUBERNETES, "k3s", "kubelite"])
 @pytest.mark.parametrize("options", [{}, {"managed_fields": False}, {"metadata_only": True}, {"label_selector": "a"}])
@@ -127,6 +128,7 @@ async def test_chosen_claim_is_deleted(server, choice):
     assert server.objects(CLAIMS) == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("foreign", [None, False])
 @pytest.mark.parametrize(
     ("value", "claims", "websites"), [("websites/{uid}", 0, 0), ("nobody", 1, 0), ("websites/restored", 1, 1)]
@@ -211,6 +213,7 @@ def unmarked(server):
     server.create(CONFIG_MAPS, config_map(namespace="shop", managedFields=entries))
 
 
+@pytest.mark.quick_cases(5)
 @every_cache
 @pytest.mark.usefixtures("unmarked")
 @pytest.mark.parametrize("moment", ["before the read", "before the request"])
@@ -242,6 +245,7 @@ async def test_content_that_a_user_has_just_added_beside_our_label_is_kept(serve
     assert server.get(WEBSITES, "b", namespace="shop")["spec"] == {"a": "b"}
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 @pytest.mark.usefixtures("unmarked")
 @pytest.mark.parametrize("count", [0, 1, 8])
@@ -308,6 +312,7 @@ async def test_created_object_stays_ours_after_its_reconcile_has_labelled_it(ser
 # ---------------------------------------------------------------------- get_or_create without an owner
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 @pytest.mark.parametrize("namespace", ["shop", "bank"])
 @pytest.mark.parametrize("content", [{}, {"data": {"a": "b"}}], ids=["only a name", "data"])

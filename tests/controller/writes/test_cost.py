@@ -20,6 +20,7 @@ from tests.test_growth import Lines, cost
 WITH_A_MODEL = [jobs.edit_of_similar_items, jobs.status_of_similar_items, jobs.apply_of_similar_items]
 
 
+@pytest.mark.quick_cases(2)
 @each_library
 @pytest.mark.parametrize("job", WITH_A_MODEL)
 async def test_items_changed_in_place_are_not_compared_with_each_other(job, library):
@@ -63,6 +64,7 @@ def test_large_value_without_a_large_map_is_not_decoded_again(value):
     assert not loads.called
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize(
     ("write", "part"), [(jobs.edit_weights, "spec"), (jobs.patch_weights, "status"), (jobs.apply_weights, "spec")]
@@ -84,6 +86,7 @@ async def test_write_over_budget_raises_and_its_remedy_works(monkeypatch, librar
     assert await jobs.written(nullcontext(), items, write_twice, library, part) == [{"id": 0, "note": 1}, *items[1:]]
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize(
     ("write", "part"), [(jobs.edit_weights, "spec"), (jobs.patch_weights, "status"), (jobs.apply_weights, "spec")]

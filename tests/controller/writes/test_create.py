@@ -248,6 +248,7 @@ async def _discard(call):
 LOST = {"500": BROKEN, "reset": faults.Script(End.RESET), "timeout": faults.Script(End.STALL)}
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("answer", LOST.values(), ids=LOST)
 @pytest.mark.parametrize(("cache", "read"), [("cached", "list"), ("no cache", "get")])
 async def test_retry_returns_the_object_that_a_failed_create_stored(server, answer, cache, read):
@@ -301,6 +302,7 @@ async def test_create_with_generate_name_makes_no_duplicate_after_a_rejected_ret
     assert len(names(server)) == 1
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("retry_after", [None, 1])
 @pytest.mark.parametrize("collisions", [1, 7, 8])
 async def test_name_collision_tries_up_to_eight_names(server, collisions, retry_after):

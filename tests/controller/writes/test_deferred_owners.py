@@ -56,6 +56,7 @@ def first_time(act):
     return lambda context: pending.pop()(context) if pending else asyncio.sleep(0)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("maker", MAKERS)
 @pytest.mark.parametrize("repeats", [True, False], ids=["made again", "not made again"])
 @pytest.mark.parametrize("foreground_ends", [True, False])
@@ -161,6 +162,7 @@ async def test_finalizer_may_uninstall_a_kind_that_it_has_used(server):
     assert is_finalized(server)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.usefixtures("_backup")
 @pytest.mark.parametrize(
     ("path", "status"),

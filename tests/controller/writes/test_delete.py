@@ -58,6 +58,7 @@ async def test_name_of_no_object(server, setup, name):
         await once(server, lambda _, context: context.delete(CONFIG_MAPS, name), setup)
 
 
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 @pytest.mark.parametrize("name", ["missing", "system:missing", "a.b"])
 async def test_name_of_a_missing_object(server, setup, name):

@@ -30,6 +30,7 @@ def times(server):
     return [time - sent[0] for time in sent]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("fault", TRANSIENT)
 async def test_event_arrives_after_an_outage(server, caplog, fault):
     """When writing Events fails for 100 s, an Event should arrive afterwards with its exact count, and log nothing."""
@@ -45,6 +46,7 @@ async def test_event_arrives_after_an_outage(server, caplog, fault):
     assert len(times(server)) < 15
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", ["create", "patch"])
 @pytest.mark.parametrize("earlier", [0, 3], ids=["first process", "after a restart"])
 async def test_event_whose_response_is_lost_counts_once(server, verb, earlier):
@@ -90,6 +92,7 @@ async def test_retry_after_delays_the_retry(server):
     assert (counts(server), times(server)) == ([1], [0, pytest.approx(40, abs=0.5)])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("fault", ["timeout", "503"])
 async def test_failing_events_hold_up_neither_others_nor_a_shutdown(server, fault):
     """When some Events keep failing, another should be written at once, and a shutdown should wait at most 2 s."""

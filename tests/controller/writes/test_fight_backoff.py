@@ -56,6 +56,7 @@ async def publish(_, context):
     await context.apply(CONFIG_MAPS, config_map(), adopt=False)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cache", ["cached", "metadata only", "no managed fields"])
 async def test_changes_to_other_managers_fields_cause_no_write(server, caplog, cache):
     """When a controller manages a ConfigMap's data with server-side apply and another client keeps changing an
@@ -176,6 +177,7 @@ async def test_controller_backs_off_if_its_writes_keep_being_reverted(server, ca
     assert "kubectl get" in line
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("write", "name", "undo", "_text"), FIGHTS.values(), ids=FIGHTS)
 async def test_reverted_writes_repeat_at_the_rate_limit_if_backoff_is_disabled(
     server, caplog, write, name, undo, _text
@@ -193,6 +195,7 @@ async def test_reverted_writes_repeat_at_the_rate_limit_if_backoff_is_disabled(
     assert (25 < len(writes(server)) <= 40, caplog.text) == (True, "")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("metadata", [{"generateName": "c-"}, {"name": "c"}], ids=["generated", "fixed"])
 @pytest.mark.parametrize("kind", ["controller", "singleton"])
 @pytest.mark.parametrize("fight_backoff", [True, False])
@@ -215,6 +218,7 @@ async def test_backoff_for_repeated_creates_can_be_turned_off(server, caplog, ki
     assert (len(writes(server)) < 20, len(warnings(caplog))) == (fight_backoff, int(fight_backoff))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("data", [lambda name: {name: "1"}, lambda name: {"last": name}], ids=["fields", "values"])
 async def test_reconciles_that_overwrite_each_other_back_off_and_warn(server, caplog, data):
     """When the reconciles of two objects keep overwriting each other's apply to one ConfigMap, the controller should
@@ -316,6 +320,7 @@ LOOPS = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("write", "text"), LOOPS.values(), ids=LOOPS)
 async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, write, text):
     """When every reconcile triggers the next by writing a new value, such as a timestamp, the controller should log one
@@ -380,6 +385,7 @@ async def test_write_undone_less_than_once_a_minute_logs_no_warning(server, capl
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("fight_backoff", "seconds"), [(True, 60), (False, 5)])
 async def test_alternating_phases_count_as_a_fight(server, fight_backoff, seconds):
     """When each poll writes two phases in turn, polling should slow to once a minute unless `fight_backoff` is off."""

@@ -21,6 +21,7 @@ def switching(key, value):
     return reconcile
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cache", CACHES)
 @pytest.mark.parametrize("ttl", ["0s", "1"], ids=["early return", "quarantine"])
 async def test_edit_is_reverted_after_calls_that_only_wrote_the_status(server, cache, ttl):
@@ -65,6 +66,7 @@ async def test_field_that_the_operator_switches_on_and_off_is_no_fight(server, c
     assert "keeps repeating a write" not in caplog.text
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cache", CACHES)
 async def test_value_that_a_person_sets_after_the_operator_removed_its_own_stays(server, cache, caplog):
     """When a patch has removed a shared field and a person has then set it, it should refuse to overwrite that value."""

@@ -26,6 +26,7 @@ async def test_hot_loop_warning_names_the_nested_field(server, caplog):
     assert "a new value to 'status.sync.step' of" in text
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("changed", [None, lambda site: site["spec"]], ids=["any change", "changed="])
 async def test_changed_stops_two_failing_controllers(server, caplog, changed):
     """When two failing controllers of one kind each write their error into the status, they should trigger each other

@@ -17,6 +17,7 @@ def server(server):
     return server
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("resource", [WEBSITES, GADGETS], ids=["cached", "not cached"])
 @pytest.mark.parametrize(
     "check", [ignored_fields.check_status_in_a_patch, ignored_fields.check_labels_in_a_status_patch]

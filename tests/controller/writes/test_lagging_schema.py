@@ -30,6 +30,7 @@ def validations(server):
     return [request.query.get("fieldValidation") for request in server.requests if is_write(request)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("resource", [GADGETS, SECRET_GADGETS], ids=["ordinary", "sensitive"])
 @pytest.mark.parametrize("check", lagging_schema.CHECKS)
 async def test_only_a_guessed_key_is_rejected(api, check, resource):

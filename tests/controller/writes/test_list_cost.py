@@ -17,6 +17,7 @@ def nested(depth, entries):
     return entries
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("part", ["spec", "status"])
 @pytest.mark.parametrize("value", [lambda number: number, lambda number: [number]], ids=["numbers", "lists"])
 async def test_depth_of_a_map_does_not_multiply_the_work(server, part, value):
@@ -64,6 +65,7 @@ async def test_object_is_not_decoded_for_each_list(server):
     assert server.get(WEBSITES, "a", namespace="shop")["spec"]["items"] == {key: [2] for key in keys}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("shape", [list, dict])
 async def test_skipped_status_patches_are_not_kept(server, shape):
     """When a reconcile skips 20 more status patches of 200 items, it should keep less memory than one of them needs."""

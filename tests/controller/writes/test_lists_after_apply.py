@@ -71,6 +71,7 @@ WEB = {"name": "web", "image": "web:1", "args": ["-v"]}
 SIDECAR = {"name": "sidecar", "image": "sidecar:1"}
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("managed_fields", [True, False])
 @pytest.mark.parametrize("change", ["removed item", "changed item", "list in an item"])
 async def test_keyed_list_is_rolled_back_after_an_apply(server, change, managed_fields):

@@ -45,6 +45,7 @@ def calls(work, kind: str, length: int) -> int:
     return len(events)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("kind", ["map", "set", *FORGED])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
 def test_cost_grows_linearly_with_the_list_length(work, kind):

@@ -79,6 +79,7 @@ def is_take(request):
     return b"managedFields" in request.body
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_takeover_removes_old_fields_that_the_manifest_omits(server, site, setup, caplog):
     """When `Context.apply` is asked to take over a previous operator's fields, it should remove those that the new
@@ -94,6 +95,7 @@ async def test_takeover_removes_old_fields_that_the_manifest_omits(server, site,
     assert (sum(map(is_take, server.requests)), caplog.text) == (1, "")
 
 
+@pytest.mark.quick_cases(3)
 @every_cache
 @pytest.mark.parametrize(
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
@@ -141,6 +143,7 @@ async def test_edit_during_a_field_migration_is_kept(server, step):
     assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == ["websites", "test"]
 
 
+@pytest.mark.quick_cases(1)
 @whatever_is_kept
 async def test_field_of_a_replaced_manager_is_removed_despite_a_failed_apply(server, setup):
     """When an operator is configured to take over a field manager's fields, and that manager adds a key missing from
@@ -275,6 +278,7 @@ def stamp_each_write(server, resource, name):
     )
 
 
+@pytest.mark.quick_cases(1)
 @whatever_is_kept
 @pytest.mark.parametrize("options", [{"adopt": False}, {"owned": False}, {"shared": True}], ids=str)
 async def test_apply_converges_despite_an_annotation_after_each_write(server, caplog, setup, options):
@@ -348,6 +352,7 @@ async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only
         assert len(writes(server)) == 5
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_restarted_operator_restores_a_config_map_without_owner_references(server, setup, options):
@@ -403,6 +408,7 @@ async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
     assert stored(server) == before
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("status", [400, 403, 422, 500])
 @pytest.mark.parametrize("applied_before", [False, True])
 async def test_rejected_apply_restores_field_ownership(server, status, applied_before):

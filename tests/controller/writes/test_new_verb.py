@@ -42,6 +42,7 @@ async def test_new_write_operation_inherits_the_check_for_deleted_owners(server,
         await once(server, lambda _, context: execute(Trial(context, patch)))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("problem", ["fight", "hot loop"])
 async def test_new_write_operation_inherits_warnings_about_reverts_and_hot_loops(server, caplog, problem):
     """When a patch keeps being reverted or keeps triggering new reconciles, the controller should warn once. This test

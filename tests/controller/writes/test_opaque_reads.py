@@ -55,6 +55,7 @@ def edit(context):
     return context.edit(THINGS, "t", lambda obj: obj | {"spec": {"items": ["x"]}})
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("read", [lambda lister: lister["shop/t"], lambda lister: lister.list()[0]])
 @pytest.mark.parametrize("theirs", ["abc", "a", "", "ba"])
 @pytest.mark.parametrize("label_moment", ["never", "before", "after"])
@@ -91,6 +92,7 @@ async def test_index_from_an_opaque_read_is_checked(server, thing):
     assert thing.stored == "xab"
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("first", [label, append, edit, apply, lambda context: patch(context, "x")])
 @pytest.mark.parametrize("reads_again", [False, True])
 async def test_no_patch_fails_without_another_writer(server, thing, first, reads_again):

@@ -89,6 +89,7 @@ async def hand_over(scene: Scene, error: BaseException) -> None:
 # ---------------------------------------------------------------------- an object that the operator also reconciles
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("options", [{}, {"adopt": True}], ids=str)
 @pytest.mark.parametrize("second", [labelled(checked="yes"), NAME_ONLY], ids=["label", "only the name"])
@@ -107,6 +108,7 @@ async def test_unowned_object_keeps_its_content(scene: Scene, cache: Any, option
     assert (stored["data"], stored["metadata"]["labels"].keys()) == ({"a": "1"}, {"app", "checked", "patched"})
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 async def test_child_keeps_its_content_beside_a_copied_owner(scene: Scene, cache: Any) -> None:
     """When a child's own reconcile repeats its owner reference but not its content, it should raise."""
@@ -119,6 +121,7 @@ async def test_child_keeps_its_content_beside_a_copied_owner(scene: Scene, cache
     assert (await scene.get(CONFIG_MAPS))["data"] == {"a": "1"}
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("options", [{}, {"owned": False}], ids=str)
 async def test_shared_apply_keeps_the_items_of_the_parent(scene: Scene, cache: Any, options: Any) -> None:
@@ -131,6 +134,7 @@ async def test_shared_apply_keeps_the_items_of_the_parent(scene: Scene, cache: A
     assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == pull_secrets("parent")
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_own_list_can_become_shared(scene: Scene, cache: Any) -> None:
     """When a controller has applied a list to a user's object, its shared apply should be able to replace that list."""
@@ -152,6 +156,7 @@ async def test_controller_can_withdraw_a_default(scene: Scene, cache: Any) -> No
     assert (withdrawn.get("automountServiceAccountToken"), withdrawn.metadata.annotations) == (None, {})
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("options", [{}, {"adopt": True}], ids=str)
 async def test_two_reconciles_can_apply_the_same_body(scene: Scene, cache: Any, options: Any) -> None:
@@ -178,6 +183,7 @@ async def test_earlier_object_is_marked_once(scene: Scene) -> None:
     assert (list(result.metadata.annotations), result["data"], len(versions)) == ([MARKER], {"a": "1"}, 1)
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("has_left_selector", [False, True])
 @pytest.mark.parametrize("tag", [{"labels": {"checked": "yes"}}, {"finalizers": ["a.test/hold"]}], ids=str)
@@ -198,6 +204,7 @@ async def test_label_does_not_make_a_users_object_ours(scene: Scene, cache: Any,
     await scene.patch(CONFIG_MAPS, metadata={"finalizers": None})
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_filled_placeholder_stays_ours(scene: Scene, cache: Any) -> None:
     """When another program fills an object that the operator has applied with only a label, it should stay ours."""
@@ -230,6 +237,7 @@ async def test_child_keeps_the_marker_of_another_operator(scene: Scene, cache: A
     assert (owners(stored), stored["metadata"]["annotations"]) == (["a"], {MARKER: "other"})
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("first_adopts", [True, False])
 async def test_two_operators_agree_on_the_marker(scene: Scene, cache: Any, first_adopts: bool) -> None:
@@ -395,6 +403,7 @@ async def test_new_value_replaces_an_edit_of_a_held_key(scene: Scene, cached: li
     assert sent.call_count <= 4
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"adopt": False}], ids=str)
 async def test_shared_apply_keeps_the_fields_of_another_parents_child(scene: Scene, options: Any) -> None:
     """When a shared apply would change a field of another parent's child, it should raise, unless it adopts the field."""
@@ -458,6 +467,7 @@ async def test_shared_apply_keeps_a_value_that_was_patched(scene: Scene, has_app
     assert (await scene.get(CONFIG_MAPS))["data"]["key"] == "b"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("is_child", [False, True], ids=["a user's object", "a parent's child"])
 async def test_all_parents_can_change_a_common_value(scene: Scene, is_child: bool) -> None:
     """When all parents apply one key to an object that is not theirs, each of them should be able to change it first."""
@@ -593,6 +603,7 @@ async def test_object_can_pass_to_another_selector(scene: Scene) -> None:
             assert (await by_tier[tier].apply("c", CONFIG_MAPS, with_data(**{tier: "1"})))["data"] == {tier: "1"}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("how", ["in a new release", "after a write", "after a deletion", "after a refusal"])
 async def test_apply_can_move_to_another_controller(scene: Scene, how: str) -> None:
     """When a controller has stopped applying its labels, another controller should be able to replace them."""

@@ -24,6 +24,7 @@ def objects(server):
     server.create(WEBSITES, website(paused=False))
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("how", ["same client", "another client", "another thread", "lost response", "another Manager"])
 async def test_patch_after_a_cordon_is_sent(server, how):
     """When this process has cordoned a Node and the cache lags, a patch that uncordons it should be sent."""

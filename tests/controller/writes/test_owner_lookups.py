@@ -32,6 +32,7 @@ def watching_secrets(manager, _):
     manager.factory.informer(SECRETS)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("is_watched", "exists", "expected"),
     [(True, False, "apply!"), (True, True, "list, apply!"), (False, False, "get, apply!")],
@@ -140,6 +141,7 @@ async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
     assert step.requests.count("get 403") == 2
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
 async def test_forbidden_owner_reference_does_not_block_finalizer_removal(server, parent, caplog, meanwhile):
     """When a controller creates a ConfigMap while finalizing a custom resource, and then gets a 403 adding the

@@ -49,6 +49,7 @@ def parent(server):
     return server.create(SECRETS, {"metadata": {"name": "parent", "namespace": "shop"}})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seen", [True, False], ids=["seen", "unseen"])
 @pytest.mark.parametrize("in_body", [True, False], ids=["in the body", "added"])
 @pytest.mark.parametrize("stage", ["marked", "orphaned", "held", "gone", "replaced"])
@@ -107,6 +108,7 @@ PATHS = {
 }
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("write", PATHS.values(), ids=PATHS)
 async def test_dangling_owner_references_are_rejected_or_dropped(server, collector, parent, write):
     """When a reconcile writes an object whose only owner reference is dangling, for example with an outdated UID, the
@@ -209,6 +211,7 @@ async def test_patch_and_delete_keep_the_orphan_finalizer(server, collector, pat
     assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cascade", CASCADES)
 @pytest.mark.parametrize("call", ["apply", "get_or_create"])
 @pytest.mark.parametrize("slow", [False, True], ids=["", "slow dependent"])
@@ -292,6 +295,7 @@ async def test_bad_owner_references_are_rejected_even_if_rbac_hides_the_owner(se
         await once(server, act, owning())
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("path", ["apply", "patch"])
 async def test_reference_orphaned_between_reconciles_is_not_restored(server, collector, parent, caplog, path):
     """When a ConfigMap's owner is deleted with --cascade=orphan, later reconciles should not be able to restore the

@@ -36,6 +36,7 @@ def site(server):
     return server.create(WEBSITES, website())
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("how", ["owned", "unowned", "reference in the body"])
 async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup, how):
@@ -51,6 +52,7 @@ async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup
     assert server.objects(CONFIG_MAPS) == [theirs]
 
 
+@pytest.mark.quick_cases(3)
 @every_cache
 @pytest.mark.parametrize("owned", [True, False])
 async def test_operator_recognizes_an_object_it_created_before_a_restart(server, setup, owned):
@@ -140,6 +142,7 @@ async def test_resource_version_in_the_body_is_a_precondition(server):
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "first"}
 
 
+@pytest.mark.quick_cases(3)
 @every_cache
 @pytest.mark.parametrize("exists", [True, False])
 async def test_get_or_create_neither_overwrites_nor_adopts(server, setup, exists):
@@ -182,6 +185,7 @@ async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server,
         await once(server, lambda _, context: context.get_or_create(CONFIG_MAPS, config_map()))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", ["apply", "get_or_create"])
 @pytest.mark.parametrize(
     "backoff", [Backoff(), Backoff(maximum=2), Backoff(initial=280)], ids=["default", "short", "long"]
@@ -254,6 +258,7 @@ async def test_removing_one_entry_from_a_shared_config_map_keeps_the_others(serv
     assert len(server.objects(WEBSITES)) == 1
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_shared_apply_replaces_only_the_entry_of_its_own_object(server, setup):
     """When an object's entry in a shared ConfigMap gets a new key or is withdrawn, only its old key should be removed."""
@@ -387,6 +392,7 @@ async def apply_after_restart(server, setup, body, **options):
     return await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, **options), setup)
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("metadata", [{}, {"labels": {"a": "b"}}, {"annotations": {"a": "b"}}], ids=str)
 async def test_operator_can_refill_an_object_that_it_created_and_emptied(server, setup, metadata):
@@ -425,6 +431,7 @@ async def test_removing_shared_fields_keeps_the_operators_other_fields(server):
         assert (await step(applying(NAME_ONLY, shared=True)))["data"] == {"a": "b", "main": "1"}
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 async def test_restarted_operator_can_modify_an_object_it_created_with_only_a_name(server, setup):
     """When an operator may modify only objects that it created, and creates a ConfigMap with nothing but a name, it
@@ -438,6 +445,7 @@ async def test_restarted_operator_can_modify_an_object_it_created_with_only_a_na
     assert labelled.metadata.labels == {"a": "b"}
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 async def test_applying_only_a_name_does_not_count_as_creating_an_existing_object(server, setup):
     """When an operator may modify only objects that it created, applying just `metadata.name` to another client's
@@ -453,6 +461,7 @@ async def test_applying_only_a_name_does_not_count_as_creating_an_existing_objec
 unowned_or_shared = pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @unowned_or_shared
 async def test_operator_can_write_to_an_object_it_created_after_others_edit_it(server, setup, options):

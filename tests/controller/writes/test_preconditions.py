@@ -20,6 +20,7 @@ def no_cache(_manager, _controller):
     pass
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("target", ["reconciled", "cached", "not cached"])
 @pytest.mark.parametrize("call", ["spec", "status", "condition"])
 @pytest.mark.parametrize("field", ["uid", "resourceVersion"])
@@ -42,6 +43,7 @@ async def test_precondition_beside_the_name_is_kept(server, field, call, target)
     assert server.get(resource, "a", namespace="shop") == before
 
 
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize(
     ("steps", "generation"),
     [

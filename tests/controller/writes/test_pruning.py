@@ -42,6 +42,7 @@ def names(server, resource=CONFIG_MAPS):
     return [one["metadata"]["name"] for one in server.objects(resource)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("option", ["none", "uid", "foreign"])
 @pytest.mark.parametrize("read", ["list", "keys", "index", "index values"])
 async def test_child_of_a_quarantined_parent_stays(server, uids, read, option, caplog):
@@ -79,6 +80,7 @@ async def test_child_of_a_quarantined_parent_stays(server, uids, read, option, c
     assert (names(server), len(uids)) == (["a"], 3)
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("case", "stays"),
     [
@@ -135,6 +137,7 @@ async def scene(server):
         yield await Scene(api, WEBSITES, "shop").create_parents()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("remedy", ["correct the parent", "count withheld", "foreign"])
 async def test_child_that_names_a_quarantined_parent_stays(scene: Scene, remedy, caplog):
     """When a pruner links children by name, it should leave those of a quarantined parent, until it follows a remedy."""
@@ -180,6 +183,7 @@ def pruning(step, children, child, *, namespace=None, label_selector="", lists_c
     return prune
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("child", "metadata", "options", "stays"),
     [
@@ -248,6 +252,7 @@ async def test_parent_of_the_same_kind_needs_a_label_or_an_annotation(server):
     assert sorted(names(server, WEBSITES)) == ["a", "copy", "worker"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("label_selector", ["", "tier=gold"])
 async def test_deletes_do_not_search_all_quarantined_objects(server, label_selector):
     """When many parents with one name are quarantined, a reconcile should examine them once, not once for each delete."""

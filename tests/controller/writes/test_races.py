@@ -33,6 +33,7 @@ async def scene(server) -> AsyncIterator[Scene]:
 # ---------------------------------------------------------------------- shared applies
 
 
+@pytest.mark.quick_cases(1)
 @every_attempt
 async def test_restore_keeps_a_new_item(scene: Scene, conflicts: int) -> None:
     """When a user adds an item to an atomic list just before any attempt to restore a shared field, it should stay."""
@@ -63,6 +64,7 @@ async def test_only_contributor_keeps_a_new_list(scene: Scene) -> None:
     assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == pull_secrets("b")
 
 
+@pytest.mark.quick_cases(1)
 @every_attempt
 async def test_common_change_keeps_an_edit(scene: Scene, conflicts: int) -> None:
     """When a user edits a common key of a busy object just before any of the attempts, the user's value should stay."""
@@ -91,6 +93,7 @@ async def test_common_value_keeps_an_edited_owner(scene: Scene) -> None:
     assert (await scene.get(CONFIG_MAPS))["metadata"]["ownerReferences"] == edited
 
 
+@pytest.mark.quick_cases(1)
 @every_attempt
 async def test_restore_keeps_an_edit_of_a_key_that_the_user_had_set(scene: Scene, conflicts: int) -> None:
     """When a user changes their own key just before any attempt to restore another one, the user's value should stay."""
@@ -107,6 +110,7 @@ async def test_restore_keeps_an_edit_of_a_key_that_the_user_had_set(scene: Scene
     assert (await scene.get(CONFIG_MAPS))["data"]["both"] == "theirs"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("is_ours", [True, False])
 async def test_key_of_a_busy_object_is_restored(scene: Scene, is_ours: bool) -> None:
     """When an object changes before every request, a shared apply without a list should still restore its key."""
@@ -188,6 +192,7 @@ async def test_unowned_apply_keeps_a_users_first_key(scene: Scene) -> None:
     assert (await scene.get(CONFIG_MAPS))["data"] == {"mine": "1", "a": "theirs"}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cached", [True, False], ids=["cached", "no cache"])
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"adopt": True}], ids=["owned", "unowned", "adopt"])
 @every_attempt
@@ -210,6 +215,7 @@ async def test_apply_keeps_a_new_child_of_another_parent(
     assert (stored["data"], owners(stored)) == ({"b": "1"}, ["b"])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("conflicts", range(6))
 async def test_only_one_parent_adopts_an_orphaned_child(scene: Scene, conflicts: int) -> None:
     """When a child is orphaned just before any attempt and another parent applies it too, only one should succeed."""

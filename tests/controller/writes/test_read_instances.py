@@ -40,6 +40,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("write", REFUSED.values(), ids=REFUSED)
 async def test_instance_of_a_model_is_refused(server, library, write):
@@ -92,6 +93,7 @@ async def test_item_of_another_class_must_not_erase_fields(server, library):
 # ---------------------------------------------------------------------- the status
 
 
+@pytest.mark.quick_cases(4)
 @each_library
 @pytest.mark.parametrize("empty", [None, ()])
 @pytest.mark.parametrize("replace", [False, True])
@@ -123,6 +125,7 @@ async def test_first_status_has_its_empty_conditions(server, stored):
     assert found["status"] == {"conditions": stored}
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("left", [{}, {"https": 443}])
 async def test_deleted_map_key_needs_replace(server, library, left):
@@ -169,6 +172,7 @@ async def test_status_from_before_an_edit_is_refused(server):
     assert (await reconciled_status(server, site_model("attrs"), INITIAL, act))["status"] == INITIAL
 
 
+@pytest.mark.quick_cases(2)
 @each_library
 @pytest.mark.parametrize("read", ["get", "list"])
 @pytest.mark.parametrize("earlier", ["nothing", "a label", "a condition", "the weight"])
@@ -215,6 +219,7 @@ def union_of(library):
     return git, bucket
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "pydantic"])
 @pytest.mark.parametrize("options", [None, {"b": 2}])
 async def test_switched_union_is_read_as_the_new_class(server, library, options):

@@ -35,6 +35,7 @@ def omitted_names(reads):
     return names
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("read", "has_state", "listed", "omitted"),
     [

@@ -27,6 +27,7 @@ async def cause_in_event(server, act):
     return event["message"].partition("last failed with ")[2].removesuffix("; see its log")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("namespace", "subject"), [("shop", "configmaps.v1 c"), ("bank", "one of the configmaps.v1")])
 async def test_refused_delete(server, namespace, subject):
     """When a delete is refused, it should give the reason, and the name only within the Event's namespace."""
@@ -64,6 +65,7 @@ async def test_refusal_is_a_plain_value_error(server):
     assert caught.type is ValueError
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("maker", "options", "phrase"),
     [

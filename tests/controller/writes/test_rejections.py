@@ -109,6 +109,7 @@ def untracked(server):
     assert not server.objects(CONFIG_MAPS)[0]["metadata"].get("managedFields")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.usefixtures("untracked")
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 async def test_apply_can_remove_old_fields_from_an_object_without_managed_fields(server, setup, caplog):
@@ -151,6 +152,7 @@ async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server)
             await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False, adopt=True))
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("field", "message", "dry_runs"),
     [

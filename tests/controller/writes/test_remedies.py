@@ -25,6 +25,7 @@ async def scene(server):
         yield await Scene(api, WEBSITES, "shop").create_parents()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("maker", "data", "options", "remedy", "result"),
     [
@@ -59,6 +60,7 @@ async def test_remedy_for_an_apply(scene, maker, data, options, remedy, result):
     assert (stored["data"], owners(stored)) == result
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("is_child", [False, True], ids=["a user's", "another parent's"])
 @pytest.mark.parametrize("claim", ["adopt=False", "ownerReferences"])
 async def test_remedy_for_a_shared_apply_that_claims_the_object(scene, claim, is_child):
@@ -121,6 +123,7 @@ async def test_remedy_for_a_delete(scene, foreign):
     assert (found is None) == foreign
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", ["apply", "create", "get_or_create"])
 @pytest.mark.parametrize("is_explicit", [False, True], ids=["default owner", "owner in the body"])
 async def test_remedy_for_an_owner_out_of_scope(scene, verb, is_explicit):

@@ -52,6 +52,7 @@ async def deploying(scene: Scene, cache: Any, resource: Resource = DEPLOYMENTS) 
         yield Stepped(manager, scene, scene.parents, "parents")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cache", [{}, {"managed_fields": False}, {"metadata_only": True}, None], ids=str)
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"owned": False, "adopt": True}], ids=str)
 async def test_omitted_replicas_stop_no_pod(scene: Scene, cache: Any, options: Any) -> None:
@@ -77,6 +78,7 @@ async def test_one_replica_can_be_asked_for(scene: Scene, resource: Resource) ->
     assert await replicas(scene, resource) == 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("applied", "scaled", "expected"), [(0, None, 1), (1, None, 1), (5, 7, 7)])
 @pytest.mark.parametrize("cache", [{}, None], ids=["cached", "no cache"])
 async def test_replicas_can_be_omitted(scene: Scene, cache: Any, applied: int, scaled: Any, expected: int) -> None:
@@ -89,6 +91,7 @@ async def test_replicas_can_be_omitted(scene: Scene, cache: Any, applied: int, s
     assert await replicas(scene) == expected
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("manager", ["user", "before-first-apply"])
 async def test_taken_replicas_stop_no_pod(scene: Scene, manager: str) -> None:
     """When `take_fields_of` would remove `replicas`, it should raise, until a shared apply has set the present value."""
@@ -132,6 +135,7 @@ async def create_with_shared_replicas(scene: Scene, count: int) -> None:
         await parents.apply("a", DEPLOYMENTS, scaled_to(count), shared=True)
 
 
+@pytest.mark.quick_cases(1)
 @SHARED_CACHES
 @pytest.mark.parametrize("remedy", ["one replica", "autoscaler"])
 async def test_shared_apply_stops_no_pod(scene: Scene, cache: Any, remedy: str) -> None:
@@ -151,6 +155,7 @@ async def test_shared_apply_stops_no_pod(scene: Scene, cache: Any, remedy: str) 
     assert await replicas(scene) == (7 if remedy == "autoscaler" else 1)
 
 
+@pytest.mark.quick_cases(1)
 @SHARED_CACHES
 async def test_shared_apply_can_copy_replicas(scene: Scene, cache: Any) -> None:
     """When a shared apply omits `replicas` but sets other fields, its error should name a remedy that stores them."""
@@ -177,6 +182,7 @@ async def test_shared_apply_can_copy_replicas(scene: Scene, cache: Any) -> None:
     assert (spec["paused"], spec["replicas"]) == (True, 4)
 
 
+@pytest.mark.quick_cases(1)
 @SHARED_CACHES
 async def test_suspended_workload_can_be_released(scene: Scene, cache: Any) -> None:
     """When a shared apply has scaled a workload to zero, it should be able to release the field."""
@@ -197,6 +203,7 @@ async def test_common_replicas_can_be_released(scene: Scene) -> None:
     assert await replicas(scene) == 5
 
 
+@pytest.mark.quick_cases(1)
 @SHARED_CACHES
 async def test_concurrent_releases_stop_no_pod(scene: Scene, cache: Any) -> None:
     """When the two parents that have applied `replicas` release the field at once, one of them should raise."""
@@ -237,6 +244,7 @@ async def test_finalizer_can_release_replicas(scene: Scene) -> None:
     assert await replicas(scene) == 1
 
 
+@pytest.mark.quick_cases(1)
 @SHARED_CACHES
 async def test_shared_apply_without_replicas_needs_at_most_one_read(scene: Scene, cache: Any) -> None:
     """When shared applies never set `replicas`, only the first after a start should cost one more request."""

@@ -65,6 +65,7 @@ VERBS = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("field", ["annotations", "labels"])
 @pytest.mark.parametrize("verb", VERBS)
 async def test_label_or_annotation_set_again_seconds_later_causes_no_backoff(server, caplog, verb, field):
@@ -81,6 +82,7 @@ async def test_label_or_annotation_set_again_seconds_later_causes_no_backoff(ser
     assert (any(waiting), warnings(caplog)) == (False, [])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", VERBS)
 async def test_annotation_restored_within_three_seconds_causes_a_backoff(server, caplog, verb):
     """When each reconcile removes an annotation and another client puts it back within 3 s, the controller should back
@@ -141,6 +143,7 @@ async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog)
     assert "keeps repeating a write" in text
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seconds", [0, 4])
 async def test_reconcile_that_toggles_an_annotation_backs_off(server, caplog, seconds):
     """When each reconcile triggers the next by setting an annotation to "working" and then back to "done", the
@@ -212,6 +215,7 @@ OTHER_FIGHTS = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("requests", [False, True], ids=["alone", "between requests"])
 @pytest.mark.parametrize(("resource", "name", "template"), OTHER_FIGHTS.values(), ids=OTHER_FIGHTS)
 async def test_patch_that_is_reverted_every_20_seconds_causes_a_warning(

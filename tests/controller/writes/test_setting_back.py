@@ -27,6 +27,7 @@ def setting(**fields):
     return lambda obj: evolve(obj, spec=evolve(obj.spec, **fields))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("way", ["uncordon", "edit"])
 async def test_after_a_drain(server, way):
     """When a reconcile has drained a node, `uncordon` and `edit` should undo the cordon."""

@@ -73,6 +73,7 @@ async def for_sibling(server, act):
 # ---------------------------------------------------------------------- apply
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"take_fields_of": ["test"]}, {"shared": True}], ids=str)
 async def test_apply_does_not_overwrite_a_users_object(server, setup, options):
@@ -83,6 +84,7 @@ async def test_apply_does_not_overwrite_a_users_object(server, setup, options):
     assert stored(server) == theirs
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize(
     "first",
@@ -107,6 +109,7 @@ async def test_harmless_write_does_not_make_an_object_ours(server, site, setup, 
     assert stored(server) == before
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("adopt", [None, False])
 async def test_another_parents_entry_does_not_permit_overwriting(server, setup, adopt):
@@ -118,6 +121,7 @@ async def test_another_parents_entry_does_not_permit_overwriting(server, setup, 
     assert stored(server)["data"] == {"a": "theirs", "b": "1"}
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_shared_apply_restores_only_what_it_has_set(server, setup):
     """When a user changes the operator's key in the user's ConfigMap, it should restore that key, and take no other."""
@@ -143,6 +147,7 @@ async def test_shared_apply_does_not_restore_a_value_that_it_only_had_in_common(
     assert stored(server)["data"] == {"a": "changed"}
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_parents_can_change_a_value_that_they_have_in_common(server, setup):
     """When all parents apply the same key to a user's object, the first one to apply a new value should succeed."""
@@ -154,6 +159,7 @@ async def test_parents_can_change_a_value_that_they_have_in_common(server, setup
     assert stored(server)["data"] == {"a": "theirs", "b": "1", "version": "2"}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("key", ["a", "b", "users"], ids=["the user's too", "another parent's", "only the user's"])
 async def test_change_of_a_common_value_takes_no_other_field(server, key):
     """When a new value of a common key comes with a change of someone else's key, it should raise and store nothing."""
@@ -180,6 +186,7 @@ async def test_shared_apply_takes_no_field_that_the_cache_has_not_seen(server):
     assert stored(server)["data"] == {"mine": "1", "a": "theirs"}
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_shared_apply_does_not_claim_an_object_that_existed_empty(server, setup):
     """When a shared apply sets the first field of a user's empty object, the user's later keys should be safe."""
@@ -205,6 +212,7 @@ async def test_uncached_object_is_checked_once_after_a_restart(server, options):
     assert [request.status for request in server.requests if request.plural == "configmaps"] == [200, 200]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("has_restarted", [False, True])
 async def test_uncached_object_is_checked_again_after_a_change(server, has_restarted):
     """When another parent has adopted an object that no informer has, the next unowned apply should leave it alone."""
@@ -218,6 +226,7 @@ async def test_uncached_object_is_checked_again_after_a_change(server, has_resta
     assert (stored(server)["data"], owners(stored(server))) == ({"b": "1"}, ["b"])
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 async def test_own_object_is_restored_after_an_edit_and_a_restart(server, setup, options):
@@ -228,6 +237,7 @@ async def test_own_object_is_restored_after_an_edit_and_a_restart(server, setup,
     assert stored(server)["data"] == {"a": "b", "note": "theirs"}
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_own_object_under_another_controller_is_written_but_not_claimed(server, setup):
     """When another controller has claimed the operator's object, only an apply that names no controller should work."""
@@ -241,6 +251,7 @@ async def test_own_object_under_another_controller_is_written_but_not_claimed(se
     assert (stored(server)["data"], owners(stored(server))) == ({"a": "new"}, ["b"])
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_object_with_only_our_fields_is_ours(server, setup):
     """When the operator's own patches have taken every field that it applied, the object should still be its own."""
@@ -249,6 +260,7 @@ async def test_object_with_only_our_fields_is_ours(server, setup):
     assert (await restarted(server, setup, applying(owned=False)))["data"] == {"a": "b"}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cache", ["cached", "no cache"])
 async def test_each_parent_of_a_shared_object_costs_one_request(server, cache):
     """When 40 parents add their keys to one new ConfigMap, it should cost one request each, and a few for the marker."""
@@ -299,6 +311,7 @@ async def test_consent_must_be_a_boolean(server, call):
 # ---------------------------------------------------------------------- owner references
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("verb", ["get_or_create", "create"])
 @pytest.mark.parametrize("created", [config_map(), NAME_ONLY], ids=["with data", "empty"])
@@ -316,6 +329,7 @@ async def test_unowned_apply_removes_the_reference_that_a_create_has_set(server,
     assert server.objects(CONFIG_MAPS) == []
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("controller", [True, False])
 async def test_unowned_apply_keeps_a_reference_that_another_client_has_set(server, site, setup, controller):
@@ -327,6 +341,7 @@ async def test_unowned_apply_keeps_a_reference_that_another_client_has_set(serve
     assert (stored(server)["data"], owners(stored(server))) == ({"a": "new"}, ["a"])
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("body", [NAME_ONLY | {"data": {"mine": "1"}}, NAME_ONLY], ids=["data", "only the name"])
 async def test_unowned_apply_does_not_strip_another_parents_child(server, setup, body):
@@ -341,6 +356,7 @@ async def test_unowned_apply_does_not_strip_another_parents_child(server, setup,
         assert owners(await step(applying(body, owned=False, adopt=True))) == []
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_apply_does_not_become_the_owner_of_other_parents_contributions(server, setup):
     """When other parents share an object, an apply that would own it should raise, unless it has `adopt=True`."""
@@ -372,6 +388,7 @@ async def test_unowned_apply_keeps_an_owner_that_is_added_meanwhile(server):
     assert owners(stored(server)) == ["b"]
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_second_parent_cannot_reuse_the_first_parents_object(server, setup):
     """When two parents call `get_or_create` with one name, the second should raise, unless they want no owner."""
@@ -390,6 +407,7 @@ async def test_get_or_create_returns_what_another_program_provides(server, site)
     assert found["data"] == THEIRS["data"]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("verb", ["apply", "create", "get_or_create", "patch_object"])
 async def test_cluster_scoped_object_cannot_get_a_namespaced_owner(server, site, verb):
     """When a cluster-scoped body names a namespaced owner, it should raise ValueError and store nothing."""
@@ -405,6 +423,7 @@ async def test_cluster_scoped_object_cannot_get_a_namespaced_owner(server, site,
 # ---------------------------------------------------------------------- delete
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("maker", ["user", "sibling"])
 async def test_delete_leaves_someone_elses_object(server, setup, maker):
@@ -436,6 +455,7 @@ async def test_delete_leaves_the_child_of_a_namesake(server, site):
     assert owners(stored(server)) == ["a"]
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("foreign", [None, False])
 @pytest.mark.parametrize(
@@ -459,6 +479,7 @@ async def test_delete_removes_what_the_operator_has_made(server, setup, make, fo
         assert server.objects(CONFIG_MAPS) == []
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("verb", ["get_or_create", "create"])
 @pytest.mark.parametrize("metadata", [{}, {"ownerReferences": []}, {"ownerReferences": [], "labels": {"a": "b"}}])
 async def test_rotated_secret_is_still_ours(server, verb, metadata):
@@ -525,6 +546,7 @@ async def test_listing_does_not_cover_a_replacement(server):
     assert stored(server)["data"] == THEIRS["data"]
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_delete_spares_an_object_that_replaces_ours_after_the_check(server, setup):
     """When a user replaces the operator's object between the check and the DELETE, the user's object should stay."""
@@ -552,6 +574,7 @@ async def test_delete_without_permission_to_read_names_the_way_out(server):
         await restarted(server, CACHES["no cache"], deleting())
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("foreign", [None, False])
 async def test_refused_delete_holds_a_finalizer_like_any_other_error(server, foreign):
     """When a cleanup meets a user's object, it should keep failing by default, and finish with `foreign=False`."""

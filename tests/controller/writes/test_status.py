@@ -206,6 +206,7 @@ with_and_without_a_model = pytest.mark.parametrize("typed", [True, False])
 both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object"])
 
 
+@pytest.mark.quick_cases(2)
 @libraries
 @with_and_without_a_model
 @both_methods
@@ -221,6 +222,7 @@ async def test_replacing_the_status_resets_fields_left_at_their_defaults(server,
     assert warnings(caplog) == []
 
 
+@pytest.mark.quick_cases(2)
 @with_and_without_a_model
 @both_methods
 async def test_unset_pydantic_fields_keep_their_stored_values(server, typed, through):
@@ -231,6 +233,7 @@ async def test_unset_pydantic_fields_keep_their_stored_values(server, typed, thr
     assert status_of(server, WEBSITES) == RUNNING | {"phase": "Failed"}
 
 
+@pytest.mark.quick_cases(1)
 @with_and_without_a_model
 @both_methods
 async def test_unset_pydantic_field_that_keeps_its_value_is_logged_once(server, caplog, typed, through):

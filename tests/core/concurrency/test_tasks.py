@@ -85,6 +85,7 @@ class Fatal(BaseException):
     pass
 
 
+@pytest.mark.quick_cases(7)
 @pytest.mark.parametrize("ending", [None, KeyError, Fatal, asyncio.CancelledError])
 @pytest.mark.parametrize("habit", ["plain", "ignores cancellation", "cancels itself"])
 @pytest.mark.parametrize("cancel_after", range(5))

@@ -21,6 +21,7 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
     return [*check(KubeObject(json.dumps({"metadata": {"name": "x"}, "spec": spec}).encode(), "x"))]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("check", "spec", "typed", "sent"),
     [
@@ -92,6 +93,7 @@ def test_unpatchable_error_gets_an_explanation_instead_of_kubectl_edit(
     assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
 def test_suggested_patch_sends_json_as_is_and_other_input_as_a_string(shell: Shell, typed: str, sent: object) -> None:
     """When the library suggests a `kubectl patch` command for a missing field of unknown type, the user should be able
@@ -133,6 +135,7 @@ def stored_for(shell: Shell, path: str, typed: str) -> object:
     return value
 
 
+@pytest.mark.quick_cases(1)
 def test_suggested_patch_quotes_a_number_that_would_lose_digits(shell: Shell) -> None:
     """When the library suggests a `kubectl patch` command that fills a missing field from a shell variable, the value
     `1.30` should be sent as a string, because as a number it would become 1.3.
@@ -143,6 +146,7 @@ def test_suggested_patch_quotes_a_number_that_would_lose_digits(shell: Shell) ->
         assert stored_for(shell, "spec.version", typed) == json.loads(typed)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "path", ["metadata.labels.a", "spec.template.metadata.annotations.a", "spec.selector.matchLabels.a"]
 )

@@ -170,6 +170,7 @@ NO_TEXT = [
 ]
 
 
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize("value", [3, True, {"a": 1}, [1], 1.5, None], ids=repr)
 @pytest.mark.parametrize("expected", NO_TEXT)
 @pytest.mark.parametrize("path", [("spec", "replicas"), ("spec", "list", 0)], ids=["merge", "json"])
@@ -182,6 +183,7 @@ def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: o
     assert (patch["spec"]["replicas"] if isinstance(patch, dict) else patch[-1]["value"]) == value
 
 
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize(
     ("expected", "either"),
     [("str", False), ("string", False), (DURATION, False), (QUANTITY, False), ('one of "A", "B"', False),
@@ -379,6 +381,7 @@ def assert_asks_first(shell: Shell, command: str) -> None:
     assert sorted(int(value) for value in new_values(called)) == [10 * n for n in range(1, len(names) + 1)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("text", NASTY, ids=ascii)
 def test_hostile_strings_cannot_escape_shell_quoting(shell: Shell, text: str):
     """When an invalid field's name, value or description contains shell syntax, pasting the suggested kubectl command
@@ -407,6 +410,7 @@ def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: li
         assert_asks_first(shell, command)
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("types", "typed", "sent"),
     [

@@ -46,6 +46,7 @@ def test_path_text_quotes_special_names_in_brackets(path, text):
     assert Problem(path, "1", "r").path_text == text
 
 
+@pytest.mark.long
 @given(st.text(st.characters(codec=None, exclude_categories=()), max_size=300), st.integers(1, 200))
 def test_excerpts_are_short_printable_ascii(text, limit):
     """When `excerpt` is given any string and a maximum length, it should return printable ASCII of at most that length,
@@ -68,6 +69,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(json_values, st.booleans())
 def test_untruncated_json_excerpt_parses_to_the_same_value(value, ascii_only):
     """When `excerpt` escapes a JSON value for an error message and does not have to truncate it, the output should

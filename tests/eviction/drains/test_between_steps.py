@@ -174,6 +174,7 @@ async def test_next_eviction_is_tried_30_seconds_after_a_pdb_blocks_again(server
     assert times_of(server, EVICTION) == [10, 40]
 
 
+@pytest.mark.quick_cases(1)
 async def test_pdb_that_never_blocked_records_no_latency(server: Simulation, api: Any) -> None:
     """When a PDB never blocks a drain, the drain should record nothing in `eviction_resume_latency_seconds`. That
     metric measures how quickly evictions resume after a PDB stops blocking.
@@ -376,6 +377,7 @@ async def test_failing_cordon_is_abandoned_after_15_seconds(server: Simulation, 
     assert times_of(server, match("patch", NODES)) == [0, 1, 3, 7, 15]
 
 
+@pytest.mark.long
 async def test_pod_on_an_unreachable_node_is_not_also_reported_as_skipped(server: Simulation, api: Any) -> None:
     """When a node becomes unreachable while a pod terminates, the drain's result should list that pod only under
     `unconfirmed` (no kubelet confirmed that it stopped), and not also under `skipped`.
@@ -463,6 +465,7 @@ async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) 
     assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
 
 
+@pytest.mark.quick_cases(1)
 async def test_replacements_of_many_workloads_are_recognized(server: Simulation, api: Any) -> None:
     """When the evicted pods of eight StatefulSets tolerate the cordon and are recreated on the same node, `drain`
     should leave all eight new pods there instead of evicting them again.
@@ -480,6 +483,7 @@ async def test_replacements_of_many_workloads_are_recognized(server: Simulation,
 # ---------------------------------------------------------------- the last ready pod
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(("phase", "seconds"), [("Running", 11), ("Succeeded", 0)])
 async def test_last_replica_waits_for_an_externally_deleted_one(
     server: Simulation, api: Any, phase: str, seconds: int
@@ -507,6 +511,7 @@ async def test_last_ready_pod_is_kept_after_another_nodes_drain_is_cancelled(ser
         assert "the last ready pod" in (await drainer.step("n1")).blocked["default/web-1"]
 
 
+@pytest.mark.long
 async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: Any) -> None:
     """When a workload has two replicas and the request to evict the first takes 35 s, `drain` should not evict the
     second meanwhile, so that one replica stays ready.
@@ -518,6 +523,7 @@ async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: A
     assert evicted_at(server, last) == 37.5
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("pause", "lists"), [(60, 1), (700, 0)])
 async def test_drain_looks_for_a_replacement_only_after_a_recent_eviction(
     server: Simulation, api: Any, pause: int, lists: int
@@ -548,6 +554,7 @@ async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) 
     assert times_of(server, match("list", ATTACHMENTS)) == [40]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("uncordoned", [False, True])
 async def test_wait_for_volumes_is_still_reported_after_a_failed_get(
     server: Simulation, api: Any, uncordoned: bool

@@ -25,6 +25,7 @@ def handlers(factory):
     return sum(len(informer._runtime.registrations) for informer in factory.informers)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("names_its_node", [False, True])
 async def test_closed_drainers_leak_nothing(server, factory, names_its_node):
     """When ten Drainers are used and closed while another on the same informer factory stays open, the closed ones
@@ -71,6 +72,7 @@ async def test_the_other_drainer_keeps_working(server, factory):
     assert (factory.informers, server.cordoned("n0")) == ([], True)
 
 
+@pytest.mark.long
 async def test_close_cancels_the_retries_of_blocked_evictions(server, factory):
     """When an operator stops its node drains with `Drainer.close` while a PDB is blocking evictions, all pending
     retries of those evictions should be cancelled.
@@ -133,6 +135,7 @@ async def test_dropped_drainers_leak_nothing(server, factory):
     assert len(asyncio.all_tasks()) <= tasks + 2  # the fake server's side of the idle connections
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("turns", range(6))
 async def test_new_drainer_starts_while_a_dropped_one_is_closed(server, factory, turns):
     """When a Drainer starts while a collected one is being closed, the new one should have live watches."""

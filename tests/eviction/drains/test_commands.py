@@ -121,6 +121,7 @@ async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, a
     assert len(server._list_requests(PODS)) < 50
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "fault", [faults.DropEvents(), INTERNAL_ERROR, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
 )
@@ -147,6 +148,7 @@ async def test_failed_list_does_not_count_as_an_empty_node(server: Simulation, a
     assert len(server._list_requests(PODS)) <= 20
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("at", [0, 3])
 @pytest.mark.parametrize("bad", [b"7", b'"\xff"', b"Running"], ids=["type", "utf-8", "json"])
 async def test_invalid_pod_fails_the_drain_before_the_timeout(
@@ -231,6 +233,7 @@ async def test_replaced_node_is_not_cordoned(server: Simulation, api: Any) -> No
 # ---------------------------------------------------------------- errors
 
 
+@pytest.mark.long
 async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: Any) -> None:
     """When `drain` times out, its exception should name every blocked or terminating pod, and carry each node's
     progress in `result`.
@@ -280,6 +283,7 @@ PERMANENT_FAILURES: dict[str, Callable[[Simulation], object]] = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("text", PERMANENT_FAILURES)
 async def test_permanent_failure_on_one_node_does_not_stop_the_other(server: Simulation, api: Any, text: str) -> None:
     """When one of two nodes has a problem that retries cannot fix, `drain` should still drain the other node, and raise
@@ -296,6 +300,7 @@ async def test_permanent_failure_on_one_node_does_not_stop_the_other(server: Sim
     assert server.elapsed < (40 if "500" in text else 8)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("resource", "verb"), [(NODES, "get"), (NODES, "patch"), (PODS, "list"), (PODS, "create")])
 async def test_missing_permission_is_reported_quickly(
     server: Simulation, api: Any, resource: Resource, verb: str
@@ -323,6 +328,7 @@ async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulati
     assert (await drain(api, "n0", timeout=600)).done
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("given", "sent"), [(None, None), (7, 7), (0, 1)])
 async def test_unmanaged_emptydir_pod_needs_force_and_delete_emptydir_data(
     server: Simulation, api: Any, given: int | None, sent: int | None
@@ -340,6 +346,7 @@ async def test_unmanaged_emptydir_pod_needs_force_and_delete_emptydir_data(
     assert [one.get("gracePeriodSeconds") for one in options] == [sent, sent]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("flag", "spec"), [("force", {"owner": ""}), ("delete_emptydir_data", {"volumes": [{"emptyDir": {}}]})]
 )
@@ -373,6 +380,7 @@ async def test_invalid_arguments_raise_before_any_request(server: Simulation, ap
 # ---------------------------------------------------------------- budgets
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(("budgets", "allowed"), [(BUDGETS, 1), (BUDGETS, 3), (BETA_BUDGETS, 1)])
 async def test_nodes_sharing_a_pdb_finish_in_order(
@@ -420,6 +428,7 @@ async def test_blocking_pdb_gets_one_eviction_retry_every_30_seconds(
     assert sum(20 < one.time - began < 249 for one in server.requests if one not in watches) == 8
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
 async def test_failing_eviction_on_one_node_does_not_block_the_next_node(
@@ -437,6 +446,7 @@ async def test_failing_eviction_on_one_node_does_not_block_the_next_node(
     assert (await failing_drain(api, nodes, timeout=10)).result.nodes["n1"].done
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> None:
     """When two concurrent `drain` calls have a node and a PDB in common, both should finish as fast as the PDB allows."""
@@ -447,6 +457,7 @@ async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> N
     assert (server.elapsed, len(server.evicted)) == (10.5, 6)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("observed", [0, 1])
 async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, api: Any, observed: int) -> None:
@@ -474,6 +485,7 @@ async def test_repeated_webhook_failure_is_reported_only_once(server: Simulation
     assert ["failed calling webhook" in one.message for one in reports] == [True, False, False]
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation, api: Any) -> None:
     """When the first LIST of PDBs gets a 403, as from an API server that is starting, draining three PDB-protected pods
@@ -507,6 +519,7 @@ async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
     assert await done_at(blocked=True) == await done_at(blocked=False) == {"n2": 4.5, "n3": 6.5, "n4": 8.5, "n5": 10.5}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
     """When a PDB blocks an unready pod, `drain` should evict that pod as soon as `currentHealthy` reaches
@@ -521,6 +534,7 @@ async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation
     assert (server.elapsed, server.refused) == (5.5, 1)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("way", ["drain", "without reading budgets", "dry run", "evict_node"])
 async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulation, api: Any, way: str) -> None:
@@ -557,6 +571,7 @@ async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -
     assert str(await failing_drain(api, "n0", timeout=10)).endswith("denied the request: later)")
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: Any) -> None:
     """When a webhook keeps denying the eviction of one of a PDB's pods, `drain` should use the allowed disruptions for
@@ -572,6 +587,7 @@ async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: 
     assert server.refused == 2
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("verb", ["list", "watch"])
 async def test_blocked_eviction_is_retried_on_a_timer_without_pdb_access(
@@ -595,6 +611,7 @@ async def test_blocked_eviction_is_retried_on_a_timer_without_pdb_access(
 # ---------------------------------------------------------------- pods that are not waited for
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
 async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
     server: Simulation, api: Any, hidden: tuple[bytes, bytes]
@@ -611,6 +628,7 @@ async def test_existing_pod_noticed_late_is_not_mistaken_for_a_replacement(
     assert server.on("n0") == []
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("dies_at", [0, 10, 50])
 async def test_unreachable_node_leaves_pods_unconfirmed(server: Simulation, api: Any, dies_at: int) -> None:
@@ -648,6 +666,7 @@ async def test_dry_run_reports_without_changing_anything(server: Simulation, api
     )
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("callback", [True, False])
 async def test_status_is_reported_on_change_or_else_logged_every_minute(
@@ -691,6 +710,7 @@ async def test_large_drain_bounds_watches_and_connections(server: Simulation, ap
     assert max(connections) <= 25
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("after", [0.5, 2.5, 4.5, 8.5, 12])
 async def test_cancelled_drain_leaves_nothing_running(server: Simulation, api: Any, after: float) -> None:
     """When `drain` is cancelled at any stage, it should send no further request and leave no task or watch running."""

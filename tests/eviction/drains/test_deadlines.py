@@ -27,6 +27,7 @@ async def follow(server, drainer, deadline, **options):
     return steps
 
 
+@pytest.mark.long
 async def test_strict_drain_with_an_attached_volume_times_out_on_time(server, api):
     """When `strict` has failed a node for a volume that stays attached, it should report `timed_out` at the deadline."""
     server.pod(*server.nodes(1), detaches_after=900)
@@ -36,6 +37,7 @@ async def test_strict_drain_with_an_attached_volume_times_out_on_time(server, ap
     assert [at for at, progress in steps if progress.timed_out] == [10]
 
 
+@pytest.mark.long
 async def test_volume_timeout_of_a_step_ignores_the_deadline(server, api):
     """When `step` gets a `volume_timeout`, it should keep the deadline out of the wait for volumes and of later checks."""
     server.pod(*server.nodes(1), detaches_after=900)
@@ -48,6 +50,7 @@ async def test_volume_timeout_of_a_step_ignores_the_deadline(server, api):
     assert {progress.requeue.deadline_in for _, progress in steps if progress.volumes} == {None}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("obstacle", ["PDB", "unmanaged pod", "terminating pod", "volume", "returning pod", "outage"])
 async def test_every_requeue_before_the_deadline_carries_it(server, api, obstacle, strict):
@@ -71,6 +74,7 @@ async def test_every_requeue_before_the_deadline_carries_it(server, api, obstacl
     )
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("volume_timeout", [None, 100])
 async def test_interrupted_read_of_an_empty_node_carries_the_deadline(server, api, volume_timeout):
     """When the deadline interrupts the read of an empty node that has changed, it should say so in the requeue."""
@@ -87,6 +91,7 @@ async def test_interrupted_read_of_an_empty_node_carries_the_deadline(server, ap
     assert (progress.requeue, progress.requeue.overdue) == (Requeue.NOW, 0)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("seconds", "delay", "deadline_in"), [(10, 1, 9), (1.5, 0.5, 0.5), (0.5, 1, None)])
 async def test_requeue_of_a_replaced_node_carries_an_upcoming_deadline(server, api, seconds, delay, deadline_in):
     """When a node is recreated during its drain, it should clamp the requeue unless the deadline has expired."""
@@ -118,6 +123,7 @@ async def test_every_requeue_of_evict_node_carries_the_deadline(server, api):
         assert (requeue.delay, requeue.deadline_in) == pytest.approx((delay, 10))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("obstacle", ["volume", "terminating pod"])
 async def test_extra_steps_after_the_deadline_do_not_hurry_the_polls(server, api, obstacle):
     """When a node gets a step every three seconds long after its deadline, it should be read only once in 30 s."""

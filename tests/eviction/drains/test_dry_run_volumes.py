@@ -40,6 +40,7 @@ async def test_missing_permission_fails_a_strict_dry_run(server: Simulation, api
     assert (real.failed, "needs permission to list volumeattachments" in predicted.problem) == (True, True)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("options", "failed"),
     [
@@ -60,6 +61,7 @@ async def test_volume_of_an_unreachable_node(server: Simulation, api: Any, optio
     assert ("the node is unreachable" in predicted.problem) == failed
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("user", "failed"), [("running", False), ("DaemonSet", False), ("finished", True)])
 async def test_volumes_of_accepted_pods_do_not_count(server: Simulation, api: Any, user: str, failed: bool) -> None:
     """When the volume of an unreachable node belongs to a pod that stays or is accepted, it should pass the dry run."""
@@ -71,6 +73,7 @@ async def test_volumes_of_accepted_pods_do_not_count(server: Simulation, api: An
     assert (predicted.failed, real.failed) == (failed, failed)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("pod_state", "failed"), [("running", False), ("skipped", True), ("finished", True)])
 async def test_volume_that_is_already_detaching(server: Simulation, api: Any, pod_state: str, failed: bool) -> None:
     """When a volume is detaching from an unreachable node, it should pass if the drain would first wait for a pod."""
@@ -87,6 +90,7 @@ async def test_volume_that_is_already_detaching(server: Simulation, api: Any, po
     assert (predicted.failed, real.failed) == (failed, failed)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("forbidden", [CLAIMS, VOLUMES, None])
 @pytest.mark.parametrize("strict", [False, True])
 async def test_unreadable_claim_of_a_pod_that_stays(server: Simulation, api: Any, forbidden: Any, strict: bool) -> None:
@@ -100,6 +104,7 @@ async def test_unreadable_claim_of_a_pod_that_stays(server: Simulation, api: Any
     assert (predicted.failed, real.failed, "cannot tell the volumes" in predicted.problem) == (failed, failed, failed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_inline", [False, True], ids=["claimed", "inline"])
 async def test_unreadable_claim_without_an_attachment_passes(server: Simulation, api: Any, is_inline: bool) -> None:
     """When a pod that stays has an unreadable NFS claim and only an evicted pod's volume is attached, it should pass."""
@@ -138,6 +143,7 @@ async def test_one_failed_check_does_not_fail_an_unreachable_node(server: Simula
     assert (node.failed, node.problem, server.elapsed) == (False, "", 1)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("failures", "seconds"), [(1, 1), (None, 120)])
 async def test_failed_checks_only_delay_the_failure(server: Simulation, api: Any, failures: Any, seconds: int) -> None:
     """When an unreachable node has a volume, it should fail at the first answered check, or else after two minutes."""
@@ -149,6 +155,7 @@ async def test_failed_checks_only_delay_the_failure(server: Simulation, api: Any
     assert server.elapsed == pytest.approx(seconds)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("unreachable_at", [0, 20, 200])
 async def test_failed_checks_end_an_unlimited_wait(server: Simulation, api: Any, unreachable_at: int) -> None:
     """When every check of an unreachable node fails, it should fail after two minutes even with `volume_timeout=None`."""

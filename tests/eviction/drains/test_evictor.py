@@ -17,6 +17,7 @@ pytestmark = pytest.mark.coarse_too
 SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptionBudget")
 
 
+@pytest.mark.quick_cases(1)
 async def test_other_errors_do_not_count_towards_the_retry_limit_for_403s(server: Simulation, api: Any) -> None:
     """When an eviction fails twice because of overlapping PDBs and then twice with 403, `drain` should retry and
     succeed. The first two errors must not count towards the limit of three 403s.
@@ -60,6 +61,7 @@ async def test_redirect_fails_the_drain_quickly(server: Simulation, api: Any) ->
     assert server.elapsed == 3
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("allowed", "times"), [(None, [1] * 5 + [2]), (6, [1, 2, 3, 4, 5, 6])])
 async def test_evictions_are_serialized_only_under_a_pdb(
     server: Simulation, api: Any, allowed: int | None, times: list[int]
@@ -89,6 +91,7 @@ async def test_forbidden_eviction_backs_off_after_three_attempts(server: Simulat
     assert times_of(server, EVICTION) == [0, 1, 2]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(("own_throttle", "times"), [(False, [0, 5, 10]), (True, [0, 8])])
 async def test_denied_pod_is_retried_every_five_seconds(
     server: Simulation, api: Any, own_throttle: bool, times: list[int]
@@ -115,6 +118,7 @@ async def test_retry_after_of_a_second_webhook_denial_is_honored(server: Simulat
     assert times_of(server, EVICTION) == [0, 5, 55]
 
 
+@pytest.mark.quick_cases(1)
 async def test_retry_after_of_a_pdb_does_not_postpone_the_periodic_retry(server: Simulation, api: Any) -> None:
     """When `drain` is retrying a PDB-blocked eviction every 30 s, an extra attempt in between should not shift that
     schedule, even if the PDB's rejection carries a Retry-After.

@@ -29,6 +29,7 @@ def dead_node(server: Simulation, **pod: Any) -> str:
     return name
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("limit", [None, 500])
@@ -47,6 +48,7 @@ async def test_node_that_comes_back_in_time_is_drained(server: Simulation, api: 
     assert (str(await drain(api, "n0", timeout=500)), server.elapsed) == ("n0: drained", 200)
 
 
+@pytest.mark.long
 async def test_last_pod_waits_only_for_the_grace_period_of_an_unconfirmed_pod(server: Simulation, api: Any) -> None:
     """When a pod on an unreachable node never stops, it should still evict the pods that go last before the timeout."""
     dead_node(server)
@@ -64,6 +66,7 @@ async def test_caller_can_accept_an_unconfirmed_pod(server: Simulation, api: Any
     assert server.elapsed == GRACE + 10
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leftover", ["pod", "volume", "permission"])
 async def test_drainer_keeps_checking_a_failed_node(server: Simulation, api: Any, leftover: str) -> None:
     """When a node has failed without a deadline, it should be requeued, and be done once the cause has disappeared."""
@@ -84,6 +87,7 @@ async def test_drainer_keeps_checking_a_failed_node(server: Simulation, api: Any
     assert (progress.done, server.elapsed >= 300, failures[-4:]) == (True, True, [True] * 4)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "seconds"),
     [({}, 120.5), ({"timeout": 7}, 7), ({"timeout": 500}, 500), ({"timeout": 500, "volume_timeout": None}, 500)],
@@ -96,6 +100,7 @@ async def test_attached_volume_fails_the_node(server: Simulation, api: Any, opti
     assert server.elapsed == pytest.approx(seconds)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{"volume_timeout": None}, {"volume_timeout": 0}, {"timeout": 2000}])
 async def test_slow_volume_is_awaited(server: Simulation, api: Any, options: Any) -> None:
     """When `volume_timeout` is unlimited or the timeout is long, it should wait for a volume beyond two minutes."""
@@ -103,6 +108,7 @@ async def test_slow_volume_is_awaited(server: Simulation, api: Any, options: Any
     assert (str(await drain(api, "n0", **options)), server.attached) == ("n0: drained", {})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("options", "seconds"), [({}, 0), ({"volume_timeout": None}, 0), ({"timeout": 300}, 300)])
 async def test_volume_of_an_unreachable_node_fails_it(server: Simulation, api: Any, options: Any, seconds: int) -> None:
     """When an empty node is unreachable and has a volume, it should fail at the timeout, or else at once."""
@@ -111,6 +117,7 @@ async def test_volume_of_an_unreachable_node_fails_it(server: Simulation, api: A
     assert ((await failed_node(api, **options)).volumes, server.elapsed) == (("data",), seconds)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("limit", [None, 50])
 @pytest.mark.parametrize("detaches_after", [None, 900], ids=["no volume is seen", "a volume"])
 async def test_strict_drain_needs_to_list_attachments(
@@ -133,6 +140,7 @@ async def test_expired_drain_retries_a_failed_check_of_the_volumes(server: Simul
     assert (first.failed, first.requeue, second.done) == (True, Requeue.after(5), True)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("is_inline", [True, False], ids=["inline", "claimed"])
 @pytest.mark.parametrize(
     ("source", "name"),
@@ -169,6 +177,7 @@ async def test_node_that_another_client_uncordons_fails(server: Simulation, api:
     assert (server.cordoned("n0"), server.on("n0")) == (False, ["db-1"])
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("stops_after", [9, None], ids=["in time", "after the timeout"])
 @pytest.mark.parametrize("how", ["uncordon", "new node"])
 async def test_node_that_is_back_in_service_on_purpose_stays_drained(

@@ -45,6 +45,7 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 # ---------------------------------------------------------------- pods that tolerate the cordon
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("arrives_at", [0, 6], ids=["before the drain", "during it"])
 @pytest.mark.parametrize("app", ["web", "operator"])
@@ -79,6 +80,7 @@ async def test_only_one_new_replica_may_stay_per_evicted_pod(server: Simulation,
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
 async def test_recreated_pod_stays_until_the_node_is_uncordoned_and_drained_again(
     server: Simulation, api: Any, owner: str
@@ -120,6 +122,7 @@ async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: An
 # ---------------------------------------------------------------- critical pods
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
@@ -141,6 +144,7 @@ async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, ap
     assert engine in server.removed
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("options", "asked_at"),
     [({"timeout": 100}, 50), ({"timeout": None}, 600), ({"timeout": 100, "critical_last": False}, 0)],
@@ -251,6 +255,7 @@ async def test_last_replica_is_evicted_in_time_to_stop_before_the_drain_times_ou
     assert [at for at, _ in server.asked][:2] == [0, pytest.approx(asked_at)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("grace", "stops_after", "limit", "asked_at"),
     [(30, 36, 60, 10), (30, 45, 90, 40), (30, 38, 80, 30), (1, 5, 8, 1.5)],
@@ -275,6 +280,7 @@ async def test_slow_termination_still_meets_the_timeout(
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("stops_after", "asked_at"), [(35, 45), (36, 40)], ids=["on time", "late"])
 async def test_last_replica_is_evicted_sooner_if_the_first_stopped_slowly(
     server: Simulation, api: Any, stops_after: int, asked_at: int
@@ -288,6 +294,7 @@ async def test_last_replica_is_evicted_sooner_if_the_first_stopped_slowly(
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("limit", "has_critical_pods"), [(60, False), (90, True), (120, True)])
 async def test_quick_replacement_keeps_one_pod_ready(
     server: Simulation, api: Any, limit: int, has_critical_pods: bool
@@ -351,6 +358,7 @@ async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, 
 # ---------------------------------------------------------------- budgets that change, or may not be read
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 @pytest.mark.parametrize("seconds", [0.5, 4.5])
@@ -370,6 +378,7 @@ async def test_brief_pdb_overlap_is_retried_quickly(
     assert server.evicted[0][0] == seconds + 0.5
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Simulation, api: Any) -> None:
     """When an eviction's error changes from "more than one PDB" to an ordinary PDB rejection, the drain should switch
@@ -402,6 +411,7 @@ async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
     assert (server.elapsed, server.on("n0")) == (1.5, [])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(("obstacle", "seconds"), [("budget", 15.5), ("webhook", 10.5)])
 async def test_forbidden_pdbs_mean_retries_every_five_seconds(
@@ -420,6 +430,7 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     assert server.elapsed == seconds
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(
     ("state", "options", "failed", "seconds"),
@@ -452,6 +463,7 @@ async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
 # ---------------------------------------------------------------- flags
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("grace_period", "asked"), [(30, 1), (3600, 0), (None, 0)])
 async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     server: Simulation, api: Any, grace_period: int | None, asked: int
@@ -497,6 +509,7 @@ async def test_overdue_terminating_pod_is_skipped(server: Simulation, api: Any) 
         assert (node.skipped, server.elapsed) == ((f"default/{pod}",), pytest.approx(GRACE + 20, abs=1))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), EVICTION, match("list", PODS)])
 async def test_timed_out_requests_are_retried(server: Simulation, api: Any, which: Any) -> None:
     """When a GET, LIST, cordon or eviction twice gets no response within `request_timeout`, `drain` should retry it and
@@ -510,6 +523,7 @@ async def test_timed_out_requests_are_retried(server: Simulation, api: Any, whic
 # ---------------------------------------------------------------- what a drained node may still have
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("pod", "options", "text"),
     [
@@ -547,6 +561,7 @@ async def test_strict_drain_succeeds_if_only_a_daemonset_pod_and_its_volume_rema
     assert str(await drain(api, "n0", strict=True)) == "n0: drained"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("restart_at", [0, 2])
 async def test_drain_waits_for_a_volume_to_detach_even_if_it_cannot_read_pvcs(
     server: Simulation, api: Any, restart_at: int
@@ -562,6 +577,7 @@ async def test_drain_waits_for_a_volume_to_detach_even_if_it_cannot_read_pvcs(
     assert (str(await drain(api, "n0")), server.attached) == ("n0: drained", {})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "deleted_at", [1, 11, 14], ids=["before its turn", "while its pod ends", "while its volume detaches"]
 )
@@ -591,6 +607,7 @@ async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, a
     ]
 
 
+@pytest.mark.long
 async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
     """When `drain` has evicted one of two replicas and cannot list the workload's pods, it should postpone the second
     eviction for a limited time, because that replica may be the only one still serving.

@@ -64,6 +64,7 @@ async def test_job_may_escalate_its_options(server: Simulation, factory: Informe
     assert (await last.step("n0")).done
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("difference", ["node", "selector", "closed", "forgotten", "abandoned"])
 async def test_unrelated_drainers_do_not_count(
     factory: InformerFactory, blocked_nodes: list[str], difference: str
@@ -89,6 +90,7 @@ async def test_drainers_of_other_factories_do_not_count(api: Any, factory: Infor
         assert (await new_drainer(other).step("n0")).blocked
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_volume", [False, True], ids=["empty", "with an accepted volume"])
 async def test_finished_drains_do_not_count(server: Simulation, factory: InformerFactory, has_volume: bool) -> None:
     """When ten Drainers finish the drain of a node one after another, it should refuse none of them."""

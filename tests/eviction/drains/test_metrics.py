@@ -68,6 +68,7 @@ async def test_timeout_counts_once(server: Simulation, api: Any, seconds: int) -
         assert drains(registry) == (0, 1, 1)
 
 
+@pytest.mark.long
 async def test_timeout_counts_once_although_steps_are_rare(server: Simulation, api: Any) -> None:
     """When a timed-out drain is forgotten between its steps, it should count one timeout, and still show as failed."""
     registry, deadline = CollectorRegistry(), in_seconds(5)
@@ -114,6 +115,7 @@ async def test_node_that_was_drained_in_time_counts_no_timeout(server: Simulatio
         assert ((await drainer.step("n0", deadline=in_seconds(0))).done, drains(registry)) == (True, (0, 0, 0))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("position", [0, 1, 2])
 async def test_drainers_and_one_eviction_metrics_add_up(server: Simulation, api: Any, position: int) -> None:
     """When `Drainer`s and an `EvictionMetrics` share a registry, in any order, each should count until it stops."""
@@ -159,6 +161,7 @@ async def test_default_export_does_not_warn_of_multiprocess_mode(
     assert (drains(registry), caplog.messages) == ((0, 0, 0), [])
 
 
+@pytest.mark.long
 async def test_running_drain_counts_each_node_once(server: Simulation, api: Any) -> None:
     """When `drain` has a failed, a blocked and a waiting node, it should count them until it returns."""
     registry, nodes = CollectorRegistry(), server.nodes(4)

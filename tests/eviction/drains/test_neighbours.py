@@ -31,6 +31,7 @@ from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain, logg
 # ---------------------------------------------------------------- webhooks that act
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("selector", ["", "app=web"])
 @pytest.mark.parametrize("webhook", ["takes over", "takes over and denies"])
 async def test_drain_waits_for_a_pod_that_a_webhook_orphans(
@@ -116,6 +117,7 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
     await asyncio.wait_for(drain(api, nodes), timeout)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("webhook", ["migrates", "migrates and denies"])
@@ -134,6 +136,7 @@ async def test_eviction_is_requested_before_and_after_a_live_migration(
     assert [at for at, _ in server.asked] == [0] * 3 + [MIGRATED_AFTER] * 3
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
@@ -155,6 +158,7 @@ async def test_pdb_status_updates_do_not_postpone_eviction_retries(
     assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize(("options", "asked"), [({}, 0), ({"expected": 2}, 2)])
@@ -172,6 +176,7 @@ async def test_pdb_from_the_test_helper_blocks_only_temporarily_by_default(
     assert server.refused == asked
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_pdb_that_is_still_being_processed_causes_no_hot_loop(server: Simulation, api: Any) -> None:
     """When the cached PDB allows a disruption but every eviction gets a 429 saying that the PDB is "still being
@@ -219,6 +224,7 @@ async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any
     assert (result.nodes["n1"].done, len(server.on("n0"))) == (True, 3)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("delay", [0, 1])
 async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
@@ -242,6 +248,7 @@ async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: 
 # ---------------------------------------------------------------- pods that go last
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("spec", "options"),
     [
@@ -292,6 +299,7 @@ def stateful(server: Simulation) -> str:
     return "n0"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restart_at", [0, 2])
 async def test_drain_waits_only_for_volumes_of_evicted_pods(
     server: Simulation, api: Any, stateful: str, restart_at: int, caplog: pytest.LogCaptureFixture
@@ -308,6 +316,7 @@ async def test_drain_waits_only_for_volumes_of_evicted_pods(
     assert (reports[-2].detaching, reports[-2].message) == (True, "n0: 1 volume not detached yet: db-0")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "seconds"), [({"volume_timeout": 9}, 9.5), ({"timeout": 7, "volume_timeout": 9}, 7)]
 )
@@ -329,6 +338,7 @@ async def test_volume_wait_can_be_disabled(server: Simulation, api: Any, statefu
     assert (server.elapsed, result.nodes[stateful].volumes) == (0.5, ())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("resource", [CLAIMS, VOLUMES])
 async def test_drain_counts_volumes_if_it_may_not_read_pvcs_or_pvs(
     server: Simulation, api: Any, stateful: str, resource: Resource, caplog: pytest.LogCaptureFixture
@@ -360,6 +370,7 @@ async def test_forbidden_attachments_fall_back_to_node_status(
     assert ["right to list volumeattachments" in line for line in logged(caplog)] == [True]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [INTERNAL_ERROR, faults.NoAnswer()], ids=["error", "silence"])
 async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, stateful: str, fault: Any) -> None:
     """When listing VolumeAttachments keeps failing, `drain` should wait until its timeout and report "volumes not
@@ -370,6 +381,7 @@ async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, 
     assert server.elapsed == pytest.approx(20)
 
 
+@pytest.mark.long
 async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulation, api: Any) -> None:
     """When `drain` checks whether emptied nodes still have volumes and every LIST of VolumeAttachments hangs, evictions
     on another node should continue without delay.
@@ -383,6 +395,7 @@ async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulati
     assert ([at for at, _ in server.asked], server.elapsed) == ([0, 2], 12.5)
 
 
+@pytest.mark.long
 async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api: Any) -> None:
     """When `drain` waits for volumes to detach from eight nodes, it should send only one cluster-wide LIST of
     VolumeAttachments.
@@ -411,6 +424,7 @@ async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Sim
     assert done == [False] * 11 + [True] * 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
 async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
     server: Simulation, api: Any, uncordoned_at: float
@@ -436,6 +450,7 @@ async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
 # ---------------------------------------------------------------- metrics
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(
     ("trouble", "keys"), [("errors", 2), ("several budgets", 2), ("unknown budgets", 2), ("a webhook", 6)]
@@ -496,6 +511,7 @@ async def test_every_request_renews_expired_credentials(server: Simulation, api:
 # ---------------------------------------------------------------- other event loops
 
 
+@pytest.mark.long
 @pytest.mark.every_host
 async def test_drain_empties_nodes_in_order_on_every_event_loop(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
@@ -516,6 +532,7 @@ async def test_drain_empties_nodes_in_order_on_every_event_loop(
     assert len(server.requests) < 100
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("response_seconds", [0, 3])
 async def test_deselected_pod_stays_after_a_pdb_rejection(server: Simulation, api: Any, response_seconds: int) -> None:

@@ -42,6 +42,7 @@ async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulati
     assert 5 <= (evicted_at(server, dns) or 0) <= 8
 
 
+@pytest.mark.long
 async def test_critical_pod_waits_only_ten_minutes_for_a_pod_that_keeps_running(server: Simulation, api: Any) -> None:
     """When a system-critical pod is due to be evicted last but another pod keeps running despite an accepted eviction,
     `drain` should stop waiting after ten minutes and evict the critical pod.
@@ -52,6 +53,7 @@ async def test_critical_pod_waits_only_ten_minutes_for_a_pod_that_keeps_running(
     assert evicted_at(server, dns) == 600
 
 
+@pytest.mark.long
 async def test_critical_pod_waits_out_a_long_grace_period(server: Simulation, api: Any) -> None:
     """When an ordinary pod takes 650 s of its 900 s grace period to terminate, `drain` should wait all that time before
     it evicts a system-critical pod.

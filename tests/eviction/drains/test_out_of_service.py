@@ -16,6 +16,7 @@ def taint(server: Simulation, key: str = "node.kubernetes.io/out-of-service") ->
     server.patch(NODES, "n0", {"spec": {"taints": [{"key": key, "value": "nodeshutdown", "effect": "NoExecute"}]}})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strict", [False, True])
 async def test_drain_waits_for_the_control_plane(server: Simulation, api: Any, strict: bool) -> None:
     """When the control plane removes a pod late and then detaches its volume, it should pass the dry run and the drain."""
@@ -26,6 +27,7 @@ async def test_drain_waits_for_the_control_plane(server: Simulation, api: Any, s
     assert (str(await drain(api, "n0", strict=strict)), server.attached) == ("n0: drained", {})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(("terminating_for", "seconds"), [(0, GRACE + 120), (3600, 120)])
 async def test_pod_that_stays_fails_the_node(server: Simulation, api: Any, terminating_for: int, seconds: int) -> None:
@@ -40,6 +42,7 @@ async def test_pod_that_stays_fails_the_node(server: Simulation, api: Any, termi
     assert server.elapsed - terminating_for == pytest.approx(seconds, abs=0.1)
 
 
+@pytest.mark.long
 async def test_volume_that_stays_fails_the_node(server: Simulation, api: Any) -> None:
     """When a volume is never detached from the node, it should fail after 120 s."""
     server.attach(*server.nodes(1), "data", math.inf)
@@ -69,6 +72,7 @@ async def test_callers_limits_still_apply(server: Simulation, api: Any) -> None:
     assert ((await drain(api, "n0", skip_wait_for_delete_timeout=10)).done, server.elapsed) == (True, GRACE + 10)
 
 
+@pytest.mark.long
 async def test_reachable_node_is_awaited_despite_the_taint(server: Simulation, api: Any) -> None:
     """When a node with the taint has a working kubelet, it should wait for a slow pod without a limit."""
     server.pod(*server.nodes(1), stops_after=900)

@@ -11,6 +11,7 @@ from .observing import drain_for, drainer_of, evicted_at
 from .simulation import GRACE, PODS, Simulation
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("moves_to", "seconds"),
     [(None, 3), (("", None), 3), (("spare", 6), 6), (("spare", None), 15)],
@@ -28,6 +29,7 @@ async def test_last_ready_pod_waits_for_a_starting_replacement(
     assert evicted_at(server, last) == pytest.approx(seconds, abs=0.01 if moves_to != ("spare", 6) else 1)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("successor", "timeout_seconds", "seconds"), [(False, 7, 0), (False, 66, 31), (True, 84, 39)])
 async def test_last_replica_is_evicted_early_enough_to_meet_the_timeout(
     server: Simulation, api: Any, successor: bool, timeout_seconds: int, seconds: int
@@ -87,6 +89,7 @@ async def test_last_ready_pod_waits_longer_after_many_evictions(server: Simulati
     assert evicted_at(server, last) == pytest.approx(21 * 0.1 + 2)
 
 
+@pytest.mark.long
 async def test_unrelated_eviction_restarts_the_wait_for_a_replacement(server: Simulation, api: Any) -> None:
     """When `drain` keeps a workload's last replica running until a replacement is ready, evicting an unrelated pod
     should extend how long it waits. Each eviction adds work for kube-controller-manager, which can delay the
@@ -101,6 +104,7 @@ async def test_unrelated_eviction_restarts_the_wait_for_a_replacement(server: Si
     assert evicted_at(server, last) == pytest.approx(20 + 0.1 + 62)
 
 
+@pytest.mark.long
 async def test_second_replica_waits_if_the_first_keeps_running_after_eviction(server: Simulation, api: Any) -> None:
     """When one of two replicas keeps running after its eviction was accepted, `drain` should wait about one grace
     period before evicting the other. Otherwise both could go down at once.

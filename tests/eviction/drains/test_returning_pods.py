@@ -13,6 +13,7 @@ from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
 from .test_commands import failing_drain
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("webhook", "stays"),
     [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
@@ -115,6 +116,7 @@ async def test_recreated_pod_fails_the_drain_after_three_evictions(server: Simul
     assert times_of(server, EVICTION) == [0, 1, 2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("may_watch", [True, False])
 async def test_replacement_is_not_expected_for_ever_without_the_node_watch(
     server: Simulation, api: Any, may_watch: bool

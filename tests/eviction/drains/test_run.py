@@ -135,6 +135,7 @@ async def test_strict_drain_evicts_a_late_pod_despite_failed_requests(server: Si
     assert server.on("n0") == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("limit", "seconds"), [(None, 12), (7, 7)])
 async def test_strict_drain_fails_if_it_cannot_confirm_that_a_node_is_empty(
     server: Simulation, api: Any, limit: int | None, seconds: int

@@ -20,6 +20,7 @@ def owned_by(name: str) -> list[dict[str, Any]]:
     return [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}]
 
 
+@pytest.mark.long
 async def test_delayed_last_replica_does_not_hold_up_other_pods_of_its_pdb(server: Simulation, api: Any) -> None:
     """When `drain` delays evicting a workload's last ready pod to avoid downtime, it should meanwhile evict another
     workload's pod that is covered by the same PDB.
@@ -35,6 +36,7 @@ async def test_delayed_last_replica_does_not_hold_up_other_pods_of_its_pdb(serve
     assert evicted_at(server, canary) == 2
 
 
+@pytest.mark.quick_cases(1)
 async def test_drain_tries_the_next_pod_of_a_pdb_after_five_seconds_of_errors(server: Simulation, api: Any) -> None:
     """When a PDB allows only one of two pods on different nodes to be evicted, and evicting the first keeps returning
     500, `drain` should evict the second after five seconds.
@@ -47,6 +49,7 @@ async def test_drain_tries_the_next_pod_of_a_pdb_after_five_seconds_of_errors(se
     assert evicted_at(server, second) == 5
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("outage_seconds", [6, 9, 17])
 async def test_outage_does_not_change_the_order_of_nodes(server: Simulation, api: Any, outage_seconds: int) -> None:
     """When pods on two nodes compete for a PDB's only allowed disruption, `drain` should give it to the node that the
@@ -133,6 +136,7 @@ async def test_new_pdb_enqueues_only_nodes_with_a_matching_pod(server: Simulatio
     assert woken == ["n1"]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("spec", "fix"),
     [
@@ -151,6 +155,7 @@ async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, s
     assert str(await failing_drain(api, "n0", timeout=1)).endswith(f"even with all its pods ready: {fix})")
 
 
+@pytest.mark.quick_cases(1)
 async def test_pod_that_always_fails_does_not_starve_the_retry_of_another(server: Simulation, api: Any) -> None:
     """When two pods share a PDB and evicting the first always returns 500, `drain` should still evict the second within
     seconds, even if that takes a retry.
@@ -164,6 +169,7 @@ async def test_pod_that_always_fails_does_not_starve_the_retry_of_another(server
     assert evicted_at(server, second) == 7
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("opens_at", "woken_at"), [(10, 12), (40, 40)], ids=["after a wake", "after its requeue"])
 async def test_node_that_is_no_longer_reconciled_does_not_hold_up_another(
     server: Simulation, api: Any, opens_at: int, woken_at: int
@@ -196,6 +202,7 @@ async def test_drain_abandoned_during_an_eviction_leaks_no_rate_limiter_entry(se
         assert not throttle.snapshot()
 
 
+@pytest.mark.quick_cases(1)
 async def test_failed_node_does_not_delay_another_node_under_the_same_pdb(server: Simulation, api: Any) -> None:
     """When a PDB blocks pods on two nodes and the first node's drain fails, `drain` should evict the second node's pod
     as soon as the PDB allows one disruption.
@@ -220,6 +227,7 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
     assert times_of(server, EVICTION) == [0, 6]  # a new pod of a workload that was sent an eviction waits a second
 
 
+@pytest.mark.quick_cases(1)
 async def test_second_node_proceeds_once_it_is_known_to_share_no_pdb_with_the_first(
     server: Simulation, api: Any
 ) -> None:
@@ -235,6 +243,7 @@ async def test_second_node_proceeds_once_it_is_known_to_share_no_pdb_with_the_fi
     assert evicted_at(server, later) == 3
 
 
+@pytest.mark.quick_cases(1)
 async def test_next_pod_is_evicted_if_the_pdb_still_allows_it_after_two_seconds(server: Simulation, api: Any) -> None:
     """When a PDB still shows `disruptionsAllowed: 1` two seconds after an accepted eviction, `drain` should trust that
     status and evict another of the PDB's pods.
@@ -256,6 +265,7 @@ def pods(count: int, **status: int) -> dict[str, Any]:
     return {"status": {"expectedPods": count, **status}}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("before_drain", "during_drain", "addition"),
     [

@@ -36,6 +36,7 @@ async def test_forbidden_list_fails_the_node_before_the_cordon(
     )
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("has_drained_before", [False, True], ids=["never granted", "revoked"])
 async def test_drainer_continues_once_it_is_permitted(server: Simulation, api: Any, has_drained_before: bool) -> None:
     """When a strict Drainer lacks the permission, it should fail the node uncordoned, and drain it once it is granted."""
@@ -58,6 +59,7 @@ async def test_drainer_continues_once_it_is_permitted(server: Simulation, api: A
         assert (await drainer.step("n0")).done
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("dry_run", [False, True])
 @pytest.mark.parametrize(
     ("fault", "times", "seconds"),
@@ -79,6 +81,7 @@ async def test_other_failures_of_the_check_fail_no_node(
     assert (server.elapsed if dry_run else evicted_at(server, pod)) == seconds
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("parallel", [None, 1])
 async def test_nodes_share_one_check(server: Simulation, api: Any, parallel: int | None) -> None:
     """When the check hangs in a drain of 50 nodes, it should be sent once, and delay the drain by 2 s in all."""

@@ -39,6 +39,7 @@ async def test_drain_does_not_wait_for_the_volume_of_a_pod_recreated_on_the_node
     assert (node.left, node.volumes, server.elapsed) == (("default/web-1",), (), 0.5)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("pod", "options", "warns"),
     [
@@ -92,6 +93,7 @@ async def test_drain_warns_if_volume_attachments_are_not_served(
     assert caplog.text.count("would wait until volumes are detached") == bool(detaches_after)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("status", [403, 404])
 @pytest.mark.parametrize("restarted", [False, True])
 async def test_rejected_list_of_attachments_is_repeated(
@@ -122,6 +124,7 @@ async def test_forbidden_attachments_are_not_polled(
     assert caplog.text.count("right to list volumeattachments") == 1
 
 
+@pytest.mark.long
 async def test_nodes_share_the_repeated_list_of_attachments(server: Simulation, api: Any) -> None:
     """When many nodes have no volumes and the list is forbidden, it should repeat the list once for all of them."""
     nodes = server.nodes(20)
@@ -139,6 +142,7 @@ def detach_one_by_one(server: Simulation, count: int, interval: float) -> None:
         server.later(number * interval, server.attach("n0", f"data-{number}", 0))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "interval"), [(30, 5), (5, 118)])
 async def test_default_wait_lasts_while_volumes_detach(server: Simulation, api: Any, count: int, interval: int) -> None:
     """When volumes detach one by one, less than two minutes apart, a drain without a timeout should wait for all."""
@@ -146,6 +150,7 @@ async def test_default_wait_lasts_while_volumes_detach(server: Simulation, api: 
     assert (str(await drain(api, "n0")), server.attached) == ("n0: drained", {})
 
 
+@pytest.mark.long
 async def test_default_wait_ends_after_the_last_detachment(server: Simulation, api: Any) -> None:
     """When one volume stays after the others have detached, it should fail two minutes after it saw the last one go."""
     detach_one_by_one(server, 10, 10)
@@ -155,6 +160,7 @@ async def test_default_wait_ends_after_the_last_detachment(server: Simulation, a
     assert 100 + 120 < server.elapsed < 111 + 120
 
 
+@pytest.mark.long
 async def test_volume_that_comes_and_goes_does_not_extend_the_wait(server: Simulation, api: Any) -> None:
     """When a volume stays and a second one is attached and detached again and again, it should fail after two minutes."""
     server.attach(*server.nodes(1), "stuck", 0)
@@ -165,6 +171,7 @@ async def test_volume_that_comes_and_goes_does_not_extend_the_wait(server: Simul
     assert server.elapsed == pytest.approx(120)
 
 
+@pytest.mark.long
 async def test_explicit_volume_timeout_is_a_total(server: Simulation, api: Any) -> None:
     """When volumes keep detaching, it should still end the wait at the caller's `volume_timeout`."""
     detach_one_by_one(server, 30, 5)
@@ -172,6 +179,7 @@ async def test_explicit_volume_timeout_is_a_total(server: Simulation, api: Any) 
     assert (bool(node.volumes), server.elapsed) == (True, pytest.approx(120))
 
 
+@pytest.mark.long
 async def test_volume_timeout_ends_with_a_read(server: Simulation, api: Any) -> None:
     """When a volume detaches just before `volume_timeout`, a strict drain should succeed."""
     server.pod(*server.nodes(1), detaches_after=297)
@@ -179,6 +187,7 @@ async def test_volume_timeout_ends_with_a_read(server: Simulation, api: Any) -> 
     assert (str(result), server.attached) == ("n0: drained", {})
 
 
+@pytest.mark.long
 async def test_new_pod_just_before_the_volume_timeout(server: Simulation, api: Any) -> None:
     """When no watch shows that the node was uncordoned and got a pod just before `volume_timeout`, it should evict it."""
     server.pod(*server.nodes(1), detaches_after=900)
@@ -190,6 +199,7 @@ async def test_new_pod_just_before_the_volume_timeout(server: Simulation, api: A
     assert ("default/late-1" in node.evicted, server.cordoned("n0")) == (True, True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pod", [{"detaches_after": 297}, {"stops_after": 297}], ids=["volume", "pod"])
 async def test_timeout_ends_with_a_read(server: Simulation, api: Any, pod: Any) -> None:
     """When no watch shows that a volume or a pod has gone shortly before `timeout`, it should still succeed."""
@@ -198,6 +208,7 @@ async def test_timeout_ends_with_a_read(server: Simulation, api: Any, pod: Any) 
     assert (str(await drain(api, "n0", timeout=300)), server.elapsed) == ("n0: drained", pytest.approx(298))
 
 
+@pytest.mark.long
 async def test_new_pod_shortly_before_the_timeout(server: Simulation, api: Any) -> None:
     """When no watch shows that the node was uncordoned and got a pod shortly before `timeout`, it should evict it."""
     server.pod(*server.nodes(1), detaches_after=900)

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.coarse_too
 UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("watches", "reads"), [("live", [0, 30, 60, 70]), ("silent", [0, 5, 35, 65, 95])], ids=["live", "silent"]
 )
@@ -35,6 +36,7 @@ async def test_watched_node_is_still_read_periodically(
     assert times_of(server, match("get", NODES))[1:] == reads
 
 
+@pytest.mark.long
 async def test_polling_slows_down(server: Simulation, api: Any) -> None:
     """When RBAC forbids watching pods, `drain` should poll every second at first, and later at intervals of a tenth of
     the time that it has waited.
@@ -47,6 +49,7 @@ async def test_polling_slows_down(server: Simulation, api: Any) -> None:
     assert len(reads) == 19
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("fault", "attempts", "warnings"),
     [(FORBIDDEN, [0, 1, 3], 1), (UNAUTHORIZED, [0, 1, 3, 7, 15], 0)],
@@ -75,6 +78,7 @@ async def test_pods_are_not_polled_while_a_pdb_blocks_their_eviction(server: Sim
         assert (await drainer.step("n0")).requeue == Requeue.after(30)
 
 
+@pytest.mark.quick_cases(1)
 async def test_timed_out_pdb_list_is_retried_with_a_longer_timeout(server: Simulation, api: Any) -> None:
     """When `drain` starts an informer for PDBs and the initial LIST times out on a slow API server, it should retry
     with a longer timeout so that the informer can sync.
@@ -106,6 +110,7 @@ def pod_on_another_node(name: str, version: str) -> bytes:
     return f'{{"metadata":{{{metadata}}},"spec":{{"nodeName":"elsewhere"}}}}'.encode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("nodes", "pool_size", "watches"), [(10, 100, 10), (11, 100, 1), (3, 8, 1)])
 async def test_many_nodes_share_one_pod_watch(
     server: Simulation, api: Any, nodes: int, pool_size: int, watches: int
@@ -118,6 +123,7 @@ async def test_many_nodes_share_one_pod_watch(
     assert len({request.query["fieldSelector"] for request in server._open_watches(PODS)}) == watches
 
 
+@pytest.mark.quick_cases(1)
 async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, api: Any) -> None:
     """When RBAC forbids watching nodes and another client uncordons a node mid-drain, `drain` should notice by polling
     and cordon the node again within a second.
@@ -129,6 +135,7 @@ async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, ap
     assert times_of(server, match("patch", NODES)) == [0, 3]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("drainer_first", [False, True])
 async def test_closing_a_drainer_keeps_the_operators_own_informers(
     server: Simulation, api: Any, drainer_first: bool

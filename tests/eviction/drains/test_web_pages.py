@@ -25,6 +25,7 @@ def intercept(server, status, body):
     return server.faults.add(removal, faults.Answer(status, body, content_type="text/html"), times=None)
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("status", [200, 201, 203])
 @pytest.mark.parametrize("body", [LOGIN, b"\r\n\t <html>", b"\xef\xbb\xbf<html>", b"<?xml?>\xff"])
 async def test_web_page_is_a_transient_refusal(server, api, status, body):
@@ -59,6 +60,7 @@ async def test_any_other_2xx_is_an_eviction(server, api, body):
     assert (await evict(api, server.objects(PODS)[0])).outcome is Outcome.EVICTED
 
 
+@pytest.mark.long
 async def test_web_pages_are_throttled_and_explained(server, api):
     """When a controller calls `evict_node` twice a second behind such a proxy, it should back off, say why, and recover."""
     throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
@@ -84,6 +86,7 @@ async def test_drain_reports_the_web_page(server, api, disable_eviction):
     assert preview.nodes["n0"].evicted == raised.value.result.nodes["n0"].evicted == ()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("body", [b'{"error": "login required"}', b'{"kind": "Status", "status": "Failure"}'])
 @pytest.mark.parametrize("status", [200, 202])
 async def test_gateways_json_is_a_transient_refusal(server, api, status, body):

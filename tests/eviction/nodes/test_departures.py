@@ -180,6 +180,7 @@ async def test_forbidden_lookup_is_logged_once(throttle, clock, caplog):
     assert (lookups(api), "permission to list pods" in message) == (3, True)
 
 
+@pytest.mark.long
 async def test_stuck_pod_shows_in_the_gauges(server, node):
     """When a pod does not stop, it should count the node as blocked from five minutes on, until the pod is gone."""
     registry = CollectorRegistry()
@@ -215,6 +216,7 @@ async def test_frequent_calls_cause_no_more_lookups(server, node):
     assert sum(request.verb == "list" for request in server.requests) == 6
 
 
+@pytest.mark.long
 async def test_stuck_pod_is_named_after_five_minutes(server, node, caplog):
     """When a pod does not stop, it should name the pod after five minutes, log that once, and keep requeueing."""
     server.pod("n0", stops_after=None)
@@ -345,6 +347,7 @@ async def test_unused_records_are_dropped(throttle, clock):
 # ---------------------------------------------------------------- replacements
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
 @pytest.mark.parametrize("replicas", [1, 2])
 async def test_replacement_that_tolerates_the_cordon_stays(server, node, caplog, owner, replicas):

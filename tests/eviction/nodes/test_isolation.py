@@ -90,6 +90,7 @@ class Cluster:
             await asyncio.sleep(results.requeue.delay or 0)
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("seed", range(25))
 async def test_every_evictable_pod_is_evicted(seed) -> None:
     """When nodes are blocked or slow and some requests get a 429, it should evict every evictable pod in bounded time,
@@ -110,6 +111,7 @@ async def test_every_evictable_pod_is_evicted(seed) -> None:
     assert cluster.requests.total() <= intervals * blocked
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("app", ["web", "denied", "failing"])
 @pytest.mark.parametrize("seed", range(3))
 async def test_blocked_pods_do_not_slow_down_their_node_on_a_busy_server(seed, app) -> None:
@@ -123,6 +125,7 @@ async def test_blocked_pods_do_not_slow_down_their_node_on_a_busy_server(seed, a
     assert cluster.requests.total() <= 200
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("seats", [1, 2, 4])
 @pytest.mark.parametrize(("before", "after"), [(4, 0), (3, 3), (4, 2), (9, 0), (7, 4)])
 async def test_each_pod_gets_one_of_few_seats(seats, before, after) -> None:

@@ -167,6 +167,7 @@ async def test_pod_that_is_gone_is_not_reported_at_the_deadline(cluster):
 # ---------------------------------------------------------------- failed and slow lookups
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "response",
     [evolve(OVERLOAD, headers={"Retry-After": "20"}), status(429, Retry_After="20"), status(504, Retry_After="20")],
@@ -184,6 +185,7 @@ async def test_retry_after_of_a_lookup_pauses_the_throttle(cluster, response):
     assert cluster.lookup_times[1] >= 22
 
 
+@pytest.mark.long
 async def test_hanging_lookups_hold_up_a_pass_only_once(cluster):
     """When every lookup hangs, it should take 5 s for a pass over 100 nodes, and give later nodes a turn."""
     cluster.lookup_seconds = 3600
@@ -202,6 +204,7 @@ async def test_failed_lookups_do_not_pause_evictions(cluster, response):
     assert (cluster.lookup_times, cluster.evictions) == ([1, 2, 3], [(pytest.approx(3), "new-a", None)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [20, 100])
 async def test_failing_lookups_do_not_hurry_the_caller(cluster, count):
     """When every lookup gets a 500 for 20 minutes, it should ask for a pass only every ten seconds."""
@@ -268,6 +271,7 @@ async def test_every_stuck_node_keeps_getting_lookups(cluster, lookup_seconds, f
     assert min(counts[pods[0].name] for pods in lists.values()) >= 2
 
 
+@pytest.mark.long
 async def test_slow_lookups_of_stuck_pods_do_not_prevent_a_forced_eviction(cluster):
     """When the lookups of 40 stuck nodes take every turn, it should force the last node's pod after one round."""
     cluster.lookup_seconds = 4

@@ -256,6 +256,7 @@ def test_owner_with_a_missing_controller_manages_nothing(model_with_missing):
         pods_to_evict([read(model_with_missing, pod("web", ownerReferences=[{"kind": "ConfigMap"}]))])
 
 
+@pytest.mark.long
 def test_model_with_missing_gives_the_results_of_its_json(model_with_missing):
     """When a model uses `MISSING` in the two supported fields, it should be treated as its JSON is."""
     rng = random.Random(1)

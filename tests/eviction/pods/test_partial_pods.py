@@ -140,6 +140,7 @@ FORMS = {
 }
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("convert", FORMS.values(), ids=FORMS)
 def test_complete_pod_is_protected(convert):
     """When a pod keeps all of its fields, it should raise for an emptyDir volume, and accept unset fields."""

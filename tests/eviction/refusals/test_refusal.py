@@ -369,6 +369,7 @@ def test_arbitrary_input_never_raises(code: Any, headers: Any, body: Any, nested
     assert refusal.budget is None or isinstance(refusal.budget, str)
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(st.sampled_from(sorted(TABLE)), st.data())
 def test_truncated_or_corrupted_body_never_raises(name: str, data: st.DataObject) -> None:

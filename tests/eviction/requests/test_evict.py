@@ -194,6 +194,7 @@ async def test_invalid_arguments_raise_before_any_request(
     assert api.calls == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("form", ["dict", "model", "informer's object", "reference"])
 async def test_every_pod_form_is_accepted(api: FakeApi, form: str) -> None:
     """When a pod is passed as a dict, a `V1Pod`, an informer's `KubeObject` or a `PodRef`, both `evict` and

@@ -181,6 +181,7 @@ def assert_released(seconds, expected):
         assert expected - 0.1 <= seconds <= expected + 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("program", "node", "expected"), CELLS)
 async def test_time_of_release(server, program, node, expected):
     """When a finalizer returns the result of its pass, it should end once the node is known to be empty, or time is up."""
@@ -191,6 +192,7 @@ async def test_time_of_release(server, program, node, expected):
     assert_released(await seconds_until_release(server, program), expected)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "program",
     [Programs.evict_node_without_deadline, Programs.evict_node_with_deadline, Programs.step, Programs.nested],
@@ -203,6 +205,7 @@ async def test_replacement_that_stays_waits_for_the_deadline(server, program):
     assert len(server.evicted) == 1
 
 
+@pytest.mark.long
 async def test_missing_node_waits_for_the_deadline(server):
     """When the Node does not exist, it should keep the finalizer until the deadline, because its pods may still run."""
     assert_released(await seconds_until_release(server, Programs.step_for_a_missing_node), TIMEOUT)

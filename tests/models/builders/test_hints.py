@@ -60,6 +60,7 @@ class Box(Generic[T]):  # noqa: UP046 - users still write this form
 # ---------------------------------------------------------------------- descriptions
 
 
+@pytest.mark.quick_cases(11)
 @each_library
 @pytest.mark.parametrize(
     ("hint", "words", "json_types"),

@@ -25,6 +25,7 @@ def parse(selector):
     return read(spec_class("attrs"), {"selector": selector}).selector
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 def test_valid_selectors_select_by_the_rules_of_kubernetes(library):
     """When a selector is valid, it should match exactly the labels that Kubernetes selects with it."""
@@ -33,6 +34,7 @@ def test_valid_selectors_select_by_the_rules_of_kubernetes(library):
         assert {name for name, labels in LABELS.items() if found.matches(labels)} == names, selector
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 def test_invalid_selectors_are_explained_to_the_owner(library):
     """When a selector is malformed, it should make the object invalid, with a reason that the owner may read."""
@@ -104,6 +106,7 @@ async def test_lister_accepts_a_selector(server, model):
         assert len(lister.list(label_selector=LabelSelector())) == 2
 
 
+@pytest.mark.quick_cases(3)
 @each_library
 @pytest.mark.parametrize("selector", [{}, WEB, HAS_TIER], ids=str)
 async def test_selector_is_written_without_empty_fields(server, library, selector):
@@ -115,6 +118,7 @@ async def test_selector_is_written_without_empty_fields(server, library, selecto
     assert stored["status"]["selector"] == selector
 
 
+@pytest.mark.quick_cases(3)
 @each_library
 @pytest.mark.parametrize("new", [{}, {"matchLabels": {"tier": "db"}}, HAS_TIER], ids=str)
 async def test_edit_replaces_a_selector(server, library, new):
@@ -124,6 +128,7 @@ async def test_edit_replaces_a_selector(server, library, new):
     }
 
 
+@pytest.mark.quick_cases(6)
 @each_library
 @pytest.mark.parametrize("new", [{}, {"matchLabels": {"tier": "db"}}, HAS_TIER], ids=str)
 async def test_status_replaces_a_selector(server, library, new):

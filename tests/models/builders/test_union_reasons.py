@@ -30,6 +30,7 @@ def problem_of(library, branches, value):
     return problem
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize(
     ("value", "meant", "other"),

@@ -148,6 +148,7 @@ def is_refused(declaration, kind, position):
     return position in {"alias", "tuple"} or (declaration.is_converted and position != "alone")
 
 
+@pytest.mark.quick_cases(19)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("name", DECLARATIONS)
 def test_declaration_is_enforced_or_the_model_is_refused(name, kind):
@@ -185,6 +186,7 @@ TIMES = {
 }
 
 
+@pytest.mark.quick_cases(9)
 @pytest.mark.parametrize("kind", ["attrs", "dataclass", "Struct", "pydantic"])
 @pytest.mark.parametrize("position", TIMES)
 def test_time_needs_a_zone_wherever_it_stands(position, kind):
@@ -218,6 +220,7 @@ def exact_key_class(kind):
     return pydantic.create_model("Spec", __validators__=validators, deletion_protection=(bool, False), **settings)
 
 
+@pytest.mark.quick_cases(7)
 @pytest.mark.parametrize("kind", ["Struct", "TypedDict", "named key", "pydantic", "allow", "forbid", "validator"])
 @pytest.mark.parametrize("key", ["deletionProtection", "deletion-protection"])
 def test_default_is_never_served_for_a_value_under_another_style_of_its_key(kind, key):
@@ -238,6 +241,7 @@ def test_default_is_never_served_for_a_value_under_another_style_of_its_key(kind
     assert f"pydantic.Field(alias={key!r})" in problem.no_command
 
 
+@pytest.mark.quick_cases(10)
 @pytest.mark.parametrize("library", ["attrs", "pydantic"])
 @pytest.mark.parametrize("total", [True, False])
 @pytest.mark.parametrize(
@@ -269,6 +273,7 @@ def readers_of(*branches):
             yield Reader(model_of("attrs", head | tail), THINGS)
 
 
+@pytest.mark.quick_cases(1)
 @each_pair
 @pytest.mark.parametrize("tag", [Literal["mine"], Literal["mine", "my"] | None])
 def test_object_with_a_tag_is_read_only_by_its_class(first, second, tag):
@@ -281,6 +286,7 @@ def test_object_with_a_tag_is_read_only_by_its_class(first, second, tag):
         assert type(outcome(reader, {"className": "theirs", "size": "big"})) in {other, dict}
 
 
+@pytest.mark.quick_cases(3)
 @each_pair
 def test_class_with_a_required_key_of_its_own_is_not_ruled_out(first, second):
     """When only one class declares a `Literal`, and the other requires a key of its own, the other should still be tried."""
@@ -292,6 +298,7 @@ def test_class_with_a_required_key_of_its_own_is_not_ruled_out(first, second):
         assert outcome(reader, {"port": "80", "protocol": "TCP"}) is UnfitError
 
 
+@pytest.mark.quick_cases(1)
 @each_pair
 def test_choice_of_values_claims_no_object_of_another_class(first, second):
     """When an object lacks a class's constant, a value of that class's other `Literal` should not rule out the others."""
@@ -308,6 +315,7 @@ def test_choice_of_values_claims_no_object_of_another_class(first, second):
         assert type(outcome(reader, {"tier": "small"})) is untagged
 
 
+@pytest.mark.quick_cases(2)
 @each_pair
 @pytest.mark.parametrize("position", ["list", "map"])
 def test_tag_of_an_item_selects_among_collections(first, second, position):
@@ -333,6 +341,7 @@ def test_time_is_checked_in_a_class_of_a_pydantic_union():
             assert outcome(reader, {"type": "once", "at": "20300101"}) is UnfitError
 
 
+@pytest.mark.quick_cases(4)
 @each_pair
 def test_class_that_accepts_any_string_can_share_a_tag(first, second):
     """When a class adds another class's `Literal` values to its `str`, it should read objects with those values too."""
@@ -344,6 +353,7 @@ def test_class_that_accepts_any_string_can_share_a_tag(first, second):
             assert type(outcome(reader, {"name": "web", "protocol": value})) is by_name
 
 
+@pytest.mark.quick_cases(1)
 @each_pair
 def test_classes_can_share_a_tag(first, second):
     """When two classes have the same `Literal` value, either should read an object with it, and no third class."""
@@ -355,6 +365,7 @@ def test_classes_can_share_a_tag(first, second):
         assert outcome(reader, {"type": "volume", "size": "1"}) is UnfitError
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("other_tag", [str, Literal["other"]])
 @pytest.mark.parametrize(
     ("library", "key"), [("attrs", "class-name"), ("dataclass", "class_name"), ("pydantic", "kind")]

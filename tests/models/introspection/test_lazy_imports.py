@@ -76,6 +76,7 @@ def test_constant_of_the_class_takes_precedence_over_a_lazy_import(define):
     assert [path for path, _ in named(define("@attrs.define\nclass Window:", *lines), {"code": "123"})] == ["code"]
 
 
+@pytest.mark.long
 def test_exceptions_keep_their_public_names_if_all_imports_are_lazy():
     """When Python runs with `-X lazy_imports=all`, it should name each exception by the package that exports it."""
     program = """

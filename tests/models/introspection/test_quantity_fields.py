@@ -34,6 +34,7 @@ def pod_spec(quantity):
     return {"containers": [container], "overhead": {"cpu": quantity}, "volumes": [volume]}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 @pytest.mark.parametrize("number", [0, 1, -1, 0.5, 2**70])
 def test_numeric_quantity_is_read_as_its_text(package, client, library, number):
@@ -107,6 +108,7 @@ def test_pydantic_model_rejects_a_numeric_quantity():
     assert named(model, {"resources": {"limits": {"cpu": 1}}}) == [("resources.limits.cpu", "1")]
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("call", ["edit", "apply"])
 @pytest.mark.parametrize("seed", range(5))
 async def test_write_of_another_field_keeps_the_stored_numbers(server, client, call, seed):

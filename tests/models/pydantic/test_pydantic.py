@@ -50,6 +50,7 @@ seen = pydantic.AfterValidator(lambda value: f"seen {value}")
 # ---------------------------------------------------------------------- null
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("hint", "default", "value", "expected"),
     [

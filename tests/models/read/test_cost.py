@@ -67,6 +67,7 @@ def built() -> Iterator[mock.Mock]:
 # ---------------------------------------------------------------------- many invalid values
 
 
+@pytest.mark.quick_cases(2)
 @with_typed_dict
 @pytest.mark.parametrize(
     ("hint", "items"),
@@ -119,6 +120,7 @@ def like_cattrs(obj: KubeObject) -> object:
     raise ExceptionGroup("Thing", [noted(ExceptionGroup("list", errors), name="it")])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", ["pydantic", "cattrs"])
 def test_decoder_errors_are_converted_up_to_the_101st(library, built):
     """When a `decode` function reports 5,000 errors, it should convert 101 and say so, but not for exactly 100."""
@@ -144,6 +146,7 @@ def test_decoder_with_very_many_errors_is_called_once():
     assert not Validator([], decode)(holding([{"it": 1}] * 200))[1][0].no_command
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("as_model", [True, False])
 @pytest.mark.parametrize(
     ("hint", "limit", "value"),
@@ -172,6 +175,7 @@ def test_first_of_very_many_errors_give_the_same_problems(hint, limit, value, as
     assert len(decode_errors.pydantic_errors(caught.value)) == 200
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("hint", [Duration, Quantity, Duration | None])
 @pytest.mark.parametrize("valid", [0, 20_000])
 def test_pydantic_gets_only_the_start_of_a_huge_invalid_list(hint, valid):
@@ -184,6 +188,7 @@ def test_pydantic_gets_only_the_start_of_a_huge_invalid_list(hint, valid):
     assert sum(call.args[0].error_count() for call in spy.mock_calls) < 11_000
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("tolerance", ["omit", "union", "list in a union", "item validator", "list validator", "null"])
 def test_huge_list_that_the_class_accepts_stays_whole(tolerance):
     """When a class accepts the items of a huge list although they are not durations, it should read the whole list."""
@@ -492,6 +497,7 @@ def test_union_gives_a_number_to_a_quantity(library):
     assert [*map(str, instance.it)] == ["2", "500m", "True"]
 
 
+@pytest.mark.quick_cases(3)
 @each_library
 @pytest.mark.parametrize(("cls", "unit"), [(Duration, "s"), (Quantity, "k")])
 def test_repeated_leaves_are_parsed_once(library, cls, unit):
@@ -516,6 +522,7 @@ def test_recursive_union_reads_each_level_a_few_times():
 MANY_KEYS = {f"key{n}": 1 for n in range(2000)}
 
 
+@pytest.mark.quick_cases(5)
 @each_library
 @pytest.mark.parametrize("default", [0, REQUIRED], ids=["optional", "required"])
 @pytest.mark.parametrize(("found", "compared"), [(MANY_KEYS, 256), ({"a-" * 5000: 1}, 0)], ids=["many", "huge"])
@@ -668,6 +675,7 @@ def test_class_that_is_used_twice_is_not_recursive(library):
     assert not problems(library, make(library, old=(part, REQUIRED), new=(part, REQUIRED)), value)
 
 
+@pytest.mark.quick_cases(12)
 @pytest.mark.parametrize(
     "job",
     [

@@ -28,6 +28,7 @@ async def cached(api, model, *, metadata_only=True):
         return pods.lister["shop/web"]
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("default", [False, 0, "", ()])
 async def test_default_outside_the_metadata_is_refused(api, library, default):
@@ -55,6 +56,7 @@ async def test_error_does_not_advise_an_optional_field(api, library):
         await cached(api, make(library, metadata=METADATA, spec=(dict, REQUIRED)))
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_available_fields_and_client_classes_are_accepted(api, library, caplog):
     """When a model declares only what a metadata-only object has, or is a client's class, it should be accepted."""

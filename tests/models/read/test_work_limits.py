@@ -40,6 +40,7 @@ class Port:
     number: int
 
 
+@pytest.mark.long
 @each_library
 @pytest.mark.parametrize(
     ("hint", "value"),
@@ -60,6 +61,7 @@ def test_colliding_hashes_are_refused(library, hint, value):
     assert_refused(problems(library, hint, value), COLLISIONS)
 
 
+@pytest.mark.long
 @each_library
 @pytest.mark.parametrize(
     ("hint", "value", "length"),
@@ -80,6 +82,7 @@ def test_large_sets_and_maps_are_read(library, hint, value, length):
     assert len(instance.it) == length
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 def test_length_of_sets_and_maps_of_numbers_is_limited(library):
     """When numbers are so many that they could be chosen to probe the same slots, it should refuse them unread."""
@@ -90,6 +93,7 @@ def test_length_of_sets_and_maps_of_numbers_is_limited(library):
     assert not problems(library, set[str], [*map(str, range(20_001))])
 
 
+@pytest.mark.long
 def test_sets_of_ports_share_a_limit():
     """When an object has several large sets of ports, it should read four and refuse five."""
     ports = [*range(21_000)]
@@ -97,6 +101,7 @@ def test_sets_of_ports_share_a_limit():
     assert_refused(problems("attrs", list[set[int]], [ports] * 5), COLLISIONS)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("library", "name"),
     [
@@ -128,6 +133,7 @@ def union_of(library: str, classes: int) -> Any:
     return reduce(operator.or_, [*failing, wide(library, "last", 5)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("library", "of_items"), [("attrs", "attrs"), ("attrs", "pydantic"), ("pydantic", "pydantic")])
 def test_wide_union_has_a_budget(library, of_items, monkeypatch):
     """When thousands of objects are each tried with many classes, it should stop at the budget, but read a few."""
@@ -139,6 +145,7 @@ def test_wide_union_has_a_budget(library, of_items, monkeypatch):
     assert not problems(library, hint, [{"last0": 1}] * 20)
 
 
+@pytest.mark.long
 def test_wide_union_reads_thousands_of_objects():
     """When 3,000 objects match only the last of twenty classes, it should read them."""
     assert not problems("attrs", list[union_of("attrs", 20)], [{"last0": 1, "last1": 1}] * 3000)
@@ -196,6 +203,7 @@ def expression(levels: int) -> object:
     return nest(levels, lambda inner: {"op": "all", "args": [inner]})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("hint", "value"),
     [(All, expression(20)), (Json, nest(60, lambda inner: {"a": inner}, [0.5] * 100_000))],
@@ -217,6 +225,7 @@ def test_recursive_items_share_one_budget(monkeypatch):
     assert_refused(problems("attrs", list[All], [expression(8)] * 30), TOO_MUCH_WORK)
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("hint", "value"),
     [

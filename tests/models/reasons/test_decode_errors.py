@@ -39,6 +39,7 @@ def msgspec_problems(spec: str) -> list[tuple[Any, ...]]:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("spec", "path", "value", "expected"),
     [

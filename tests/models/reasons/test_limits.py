@@ -105,6 +105,7 @@ LIMITS = [
 ]
 
 
+@pytest.mark.quick_cases(12)
 @pytest.mark.parametrize(
     ("style", "hint", "name", "limit", "value", "words"), [(style, *row) for styles, *row in LIMITS for style in styles]
 )
@@ -113,6 +114,7 @@ def test_violated_limit_is_stated(style, hint, name, limit, value, words):
     assert summary(with_limit(style, hint, name, limit), value) == expecting(words)
 
 
+@pytest.mark.quick_cases(12)
 @pytest.mark.parametrize("style", EVERY)
 @pytest.mark.parametrize("value", ["5", "-5", 1.5, True, [], {}], ids=json.dumps)
 def test_wrong_type_is_still_stated(style, value):
@@ -308,6 +310,7 @@ def with_rule(library, hint, rule):
     return decorate(type("Spec", (), body))
 
 
+@pytest.mark.quick_cases(15)
 @pytest.mark.parametrize("library", RULES)
 @pytest.mark.parametrize(("hint", "value"), VALUES)
 def test_free_text_points_to_the_log(library, hint, value):

@@ -45,6 +45,7 @@ def test_duration_is_formatted_as_in_go(text: str) -> None:
     assert str(Duration.parse(text)) == f"{Duration.parse(text)}" == text
 
 
+@pytest.mark.long
 @given(st.timedeltas(timedelta(days=-100_000), timedelta(days=100_000)))
 def test_duration_survives_a_round_trip(value: timedelta) -> None:
     """When a Duration is formatted with `str()` as a Go duration such as "1m30s", `Duration.parse` should turn that
@@ -143,6 +144,7 @@ def test_huge_quantity_is_never_expanded() -> None:
     assert (math.ceil(Quantity("1500m")), round(Quantity("1250m"), 1)) == (2, Decimal("1.2"))
 
 
+@pytest.mark.long
 @each_library
 def test_models_accept_the_same_values_as_checks(library: str) -> None:
     """When a model has a Duration or Quantity field, the field should accept exactly the same values as the validator

@@ -16,6 +16,7 @@ def rules(library: str, **hints: type) -> type:
     return make(library, rules=(list[rule], REQUIRED))
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("count", [100, 101])
 @pytest.mark.parametrize("step", [1, -1], ids=["in place", "reversed"])

@@ -28,6 +28,7 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
     return attrs.define(type("Spec", (), namespace)), rule
 
 
+@pytest.mark.quick_cases(2)
 @each_call
 @pytest.mark.parametrize("library", ["attrs", "pydantic"])
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])

@@ -19,6 +19,7 @@ def item_class(library):
     return make(library, "Item", name=(str, ""), port=(int, 80), note=(str | None, None))
 
 
+@pytest.mark.quick_cases(2)
 @each_library
 async def test_new_parts_have_defaults(server, library):
     """When a part and a list item are added, they should be stored with their defaults and without nulls."""
@@ -31,6 +32,7 @@ async def test_new_parts_have_defaults(server, library):
     }
 
 
+@pytest.mark.quick_cases(2)
 @each_library
 async def test_moved_instances_keep_undeclared_fields(server, library):
     """When instances swap places between a map and a list, their undeclared fields should move with them."""
@@ -64,6 +66,7 @@ async def test_other_class_of_a_union(server, library):
     assert stored == {"source": {"kind": "disk"}}
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_metadata(server, library):
     """When the last label and finalizer are removed from `Metadata`, the annotations should stay."""

@@ -61,6 +61,7 @@ def edit(request, server, rule):
     return run
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("serializer", "expected"), [(by_host, "a bB cC zZ"), (lambda rules: rules[::-1], "a zZ cC bB")]
 )
@@ -69,6 +70,7 @@ async def test_item_is_appended_to_a_reordered_list(edit, rule, serializer, expe
     assert await edit(serializer, lambda rules: rules.append(rule(host="a"))) == expected
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("serializer", "expected"),
     [
@@ -283,6 +285,7 @@ async def test_item_that_a_serializer_names_by_its_position(server):
     assert stored["steps"] == [{"name": "first", "ca": "Y2VydA=="}, {"name": "step-1", "ca": "Y2VydA=="}]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("rule", ["BaseModel"], indirect=True)
 async def test_item_that_a_serializer_adds_in_place_of_another(edit):
     """When a serializer drops one item and adds another, the new one should not get the other's undeclared fields."""

@@ -42,12 +42,14 @@ def edit(request, server):
     return run
 
 
+@pytest.mark.quick_cases(1)
 async def test_item_that_is_changed_in_place(edit):
     """When an item without a name is changed in place, it should keep its undeclared fields."""
     spec = await edit(lambda rules, _: rules[0].update(port=3))
     assert spec["rules"] == [FIRST | {"port": 3}, SECOND]
 
 
+@pytest.mark.quick_cases(3)
 async def test_items_that_are_changed_and_reordered(edit):
     """When items take each other's values and places beside a new item, each should keep its own undeclared fields."""
 
@@ -59,6 +61,7 @@ async def test_items_that_are_changed_and_reordered(edit):
     assert (await edit(change))["rules"] == [{"port": 2}, SECOND | {"port": 1}, FIRST | {"port": 2}]
 
 
+@pytest.mark.quick_cases(2)
 async def test_item_that_is_changed_while_another_is_removed(edit):
     """When an item gets the value of a removed one, it should not get that item's undeclared fields."""
 
@@ -68,6 +71,7 @@ async def test_item_that_is_changed_while_another_is_removed(edit):
     assert (await edit(change))["rules"] == [SECOND | {"port": 1}]
 
 
+@pytest.mark.quick_cases(2)
 async def test_changed_copy(edit):
     """When an item is replaced by a changed copy, the edit should raise."""
 
@@ -78,6 +82,7 @@ async def test_changed_copy(edit):
         await edit(change)
 
 
+@pytest.mark.quick_cases(1)
 async def test_items_in_another_list(edit):
     """When an item is changed and moved to another list, it should keep its undeclared fields, as an instance does."""
 
@@ -88,12 +93,14 @@ async def test_items_in_another_list(edit):
     assert await edit(change) == {"rules": [SECOND], "old": [FIRST | {"port": 3}]}
 
 
+@pytest.mark.quick_cases(3)
 async def test_copies_in_another_list(edit):
     """When copies of items are put into another list, they should have only their declared fields there."""
     spec = await edit(lambda rules, old: old.extend(map(dict, rules)))
     assert spec == {"rules": [FIRST, SECOND], "old": [{"port": 1}, {"port": 2}]}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", LIBRARIES)
 @pytest.mark.parametrize("is_instance", [False, True])
 async def test_item_that_is_moved_between_maps_lists_and_fields(server, library, is_instance):
@@ -131,6 +138,7 @@ class Host(TypedDict, total=False):
     rules: list[Rule]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("others", [[SECOND], [], None], ids=["filled", "empty", "absent"])
 @pytest.mark.parametrize("is_new", [False, True])
 async def test_item_that_is_moved_to_a_list_with_the_same_schema(server, others, is_new):

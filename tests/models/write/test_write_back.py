@@ -40,6 +40,7 @@ async def patched_without_a_model(server, spec: Any, stored: Any = None) -> Any:
 # ---------------------------------------------------------------------- null and defaults
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 @each_call
 async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, call):
@@ -53,6 +54,7 @@ async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, c
     assert found == {"items": [{"a": None, "d": None, "size": 2}]}
 
 
+@pytest.mark.quick_cases(2)
 @each_library
 async def test_none_clears_the_field_of_an_item(server, library):
     """When a reconciler sets a field of a list item to None and calls `Context.patch_status`, the field's old value should be
@@ -155,6 +157,7 @@ class AliasMeta:
     annotations: dict[str, str] = pydantic.Field(default_factory=dict)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
 async def test_empty_metadata_defaults_remove_nothing(server, meta):
     """When a reconciler patches `metadata` with an instance of a user-defined class and leaves `finalizers` at its
@@ -335,6 +338,7 @@ def serialized(hint: Any, function: Any) -> Any:
     return Annotated[hint, pydantic.PlainSerializer(function, when_used="json")]
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize(
     ("hint", "value", "stored"),
     [

@@ -18,6 +18,7 @@ def marks(name):
     return [*broken, *getattr(SCENARIOS[name], "pytestmark", ())]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("name", [pytest.param(name, marks=marks(name)) for name in sorted(SCENARIOS)])
 async def test_released_program_still_works(name, monkeypatch, tmp_path, caplog):
     """When a program of the released manual runs unchanged, it should have the result that the manual describes."""

@@ -29,6 +29,7 @@ async def provider(authority, monkeypatch, tmp_path):
         yield provider
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.real_time
 @pytest.mark.parametrize("source", ["file", "data", "blocking"])
 @pytest.mark.parametrize(
@@ -60,6 +61,7 @@ async def test_failed_login_reaches_only_the_caller(tracker, provider, authority
     assert len(tracker.events) == 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.real_time
 @pytest.mark.parametrize("login", ["oidc", "exec", "token", "basic", "own client"])
 async def test_failed_renewal_reaches_only_the_caller(tracker, server, provider, authority, tmp_path, login):

@@ -28,6 +28,7 @@ async def test_slow_sync_is_no_event(server, tracker):
     assert tracker.events == []
 
 
+@pytest.mark.quick_cases(1)
 async def test_removal_during_a_new_leaders_list_is_no_event(server, tracker):
     """When an informer is removed while a new leader lists it again, it should cause no event."""
     server.faults.add(match("create", LEASES), Delay(2))
@@ -42,6 +43,7 @@ async def test_removal_during_a_new_leaders_list_is_no_event(server, tracker):
     assert tracker.events == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("create", "logged_errors"),
     [
@@ -62,6 +64,7 @@ async def test_expected_failure_is_not_unhandled(server, tracker, create, logged
     assert (tracker.unhandled, len(tracker.events)) == ([], logged_errors)
 
 
+@pytest.mark.quick_cases(1)
 async def test_caught_loss_of_the_lease_is_not_unhandled(server, tracker):
     """When the program catches the NotLeaderError of `Manager.run`, it should not be reported as unhandled."""
     async with (
@@ -117,6 +120,7 @@ async def test_only_a_repeated_conflict_of_the_programs_client_is_reported(serve
     assert tracker.unhandled == reported
 
 
+@pytest.mark.quick_cases(1)
 async def test_bug_in_a_leaders_task_keeps_the_programs_frames(server, tracker):
     """When a leader's task has a bug, it should reach the tracker through the log, with the program's frame."""
 
@@ -146,6 +150,7 @@ async def test_bug_for_a_secret_is_reported_by_type_and_location(server, seconds
     assert exception["value"].endswith("in fail")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("model", [None, Model])
 @pytest.mark.parametrize("kind", [ValueError, TerminalError])
 async def test_failing_reconcile_of_a_secret_shows_no_value(server, tracker, model, kind):
@@ -183,6 +188,7 @@ FUNCTIONS = {
 }
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize("function", FUNCTIONS)
 async def test_failing_function_of_an_informer_shows_no_value(server, tracker, function, initial_list):

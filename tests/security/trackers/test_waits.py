@@ -31,6 +31,7 @@ def kubeconfig(server, tmp_path):
     return server.kubeconfig(tmp_path / "config", token=TOKEN)
 
 
+@pytest.mark.quick_cases(1)
 @CONDITIONS
 async def test_failed_wait_reaches_only_the_caller(tracker, kubeconfig, condition, error):
     """When a wait for a Secret fails, it should cause only the event that the caller logs, without any value."""
@@ -45,6 +46,7 @@ async def test_failed_wait_reaches_only_the_caller(tracker, kubeconfig, conditio
     assert len(tracker.events) == 3
 
 
+@pytest.mark.quick_cases(1)
 @CONDITIONS
 async def test_failed_blocking_call_reaches_only_the_caller(tracker, server, kubeconfig, condition, error):
     """When a blocking call fails, it should cause only the event that the caller logs, without any secret."""

@@ -34,6 +34,7 @@ ANY_WRITE = match(when=lambda request: request.method != "GET")
 REJECTION = status_answer(422, "Invalid", f'data[url]: Invalid value: "{ENCODED}": is wrong')
 
 
+@pytest.mark.quick_cases(10)
 @pytest.mark.parametrize("resource", [SECRETS, TOKENS], ids=str)
 @pytest.mark.parametrize("write", WRITES)
 @pytest.mark.parametrize("failure", ["rejected", "no response", "own timeout"])
@@ -83,6 +84,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("mistake", MISTAKES)
 async def test_other_errors_of_a_context_show_no_value(server, tracker, mistake):
     """When a call fails in a reconcile that has read and written a Secret, it should show no value of that Secret."""
