@@ -1,6 +1,7 @@
 """An operator that runs on an earlier release, which git supplies, is replaced by the same one on today's library."""
 
 import asyncio
+import itertools
 import json
 import os
 import sys
@@ -16,6 +17,8 @@ from tests.docs.pages import ROOT
 from tests.processes import within
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import Pool
+from tests.real.handover import journal, replica
+from tests.real.handover_replica import LEASE_DURATION
 from tests.real.writing import Place
 from tests.released.shop_operator import CONFIG_MAPS, LEASES, SHOPS
 
@@ -27,6 +30,7 @@ RELEASES = {
     "mall": "3534bf6",  # stored format 3
     "plaza": "bcac8368",  # 0.10.15, with default arguments
 }
+RELEASE_0_13_2 = "8c23c64a"
 SHARED = {"routes", "directory", "plan"}
 
 
@@ -145,7 +149,8 @@ async def fields_and_pods(place: Place, season: str) -> dict[tuple[str, str], st
     [
         pytest.param("bcac8368", id="0.10.15", marks=pytest.mark.exhaustive),
         pytest.param("875d6445", id="0.11.1", marks=pytest.mark.exhaustive),
-        pytest.param("ebb4334f", id="0.12.0"),
+        pytest.param("ebb4334f", id="0.12.0", marks=pytest.mark.exhaustive),
+        pytest.param(RELEASE_0_13_2, id="0.13.2"),
     ],
 )
 async def test_upgrade_and_rollback_lose_no_field_and_restart_no_pod(
@@ -196,3 +201,42 @@ async def test_upgrade_and_rollback_lose_no_field_and_restart_no_pod(
     left = await place.objects(CONFIG_MAPS)
     assert (left["notices"]["data"], left["stalls"].get("data")) == ({"user": "kept"}, None)
     assert not any(name.endswith(("-record", "-archive")) for name in [*left, *await place.objects(DEPLOYMENTS)])
+
+
+async def test_mixed_replicas_hand_over_the_lease_while_blocked(core: Cluster, tmp_path: Path):
+    """When replicas on 0.13.2 and on today's library share a Lease and block their event loops, it should hand the
+    Lease to today's library and back, and no replica should act after its successor has.
+    """
+    await core.shell(f"git -C '{ROOT}' archive {RELEASE_0_13_2} informer eviction | tar -x -C '{tmp_path}'")
+    place = Place(core, await core.namespace())
+    await place.create(CONFIG_MAPS, "work")
+
+    async with replica(place, tmp_path, "old", tmp_path) as old:
+        await old.until_leading()
+        async with replica(place, tmp_path, "new", ROOT) as new:
+            await new.until_standing_by(old)
+            await old.block()  # 0.13.2 cannot renew the Lease now, so it ends its process.
+            await new.until_leading()
+            assert old.process.returncode == 1
+            assert "this process ends" in old.log()
+
+            async with replica(place, tmp_path, "rollback", tmp_path) as rollback:
+                await rollback.until_standing_by(new)
+                await new.block()
+                await new.stay_blocked(LEASE_DURATION + 1)
+                new.process.terminate()
+                lease = await core.get(LEASES, "handover", namespace=place.name)
+                await place.until(LEASES, lambda found: found["handover"]["spec"] != lease["spec"])
+                lease = await core.get(LEASES, "handover", namespace=place.name)
+                assert lease["spec"]["holderIdentity"] == "new"  # It was renewed after the signal.
+
+                new.unblock()
+                assert await new.process.wait() == 0, new.log()
+                await rollback.until_leading()
+
+    leaders = [name for name, _ in itertools.groupby(name for name, _, _ in journal(tmp_path))]
+    assert leaders == ["old", "new", "rollback"]
+    # An empty holder shows that the Lease was released, and did not merely expire.
+    watch = f"{LEASES.path(place.name)}?watch=1&timeoutSeconds=1&resourceVersion={lease['metadata']['resourceVersion']}"
+    events = map(json.loads, (await core.kubectl("get", "--raw", watch)).splitlines())
+    assert "" in [event["object"]["spec"]["holderIdentity"] for event in events]
