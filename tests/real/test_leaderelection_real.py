@@ -190,8 +190,10 @@ BLOCKED_LEADER = f"""
 import importlib, sys, time
 from informer import connect
 from informer.controller import LeaderElector
+from informer.controller._leaderelection import stand_in
 
 async def main(kubeconfig, namespace):
+    stand_in.PATIENCE_IN_LEASES = 1  # or the test would take over two minutes
     async with connect(kubeconfig=kubeconfig) as api, LeaderElector(api, "operator", namespace=namespace).lead():
         print("leading", flush=True)
         time.sleep({GIVE_UP_SECONDS})

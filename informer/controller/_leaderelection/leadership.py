@@ -106,6 +106,7 @@ class ElectedLeadership:
         self._suspended = clock.suspended  # The suspended time as of when the timers were last set.
         self._valid_until = -math.inf
         self._is_final = False  # Whether the deadline can no longer move.
+        self._is_handing_over = False
         self._timer: asyncio.Handle | None = None
         self._watchdog = Watchdog(self._end_process)
         # The watchdog counts real time, in which the Lease of a test on virtual time does not expire. It would
@@ -146,7 +147,17 @@ class ElectedLeadership:
         """Raise NotLeaderError if the renew deadline has passed or the term has ended."""
         if self.seconds_left <= 0:
             raise NotLeaderError(self.reason)
-        self.thread_calls.expect_call()
+        if self._is_handing_over:
+            raise NotLeaderError(f"{self._lease} is being given back")
+
+    async def wait_for_thread_calls(self) -> None:
+        """Wait until the term's calls of `asyncio.to_thread` have returned, while the Lease is still renewed.
+
+        Later calls are not waited for, so `check` fails from now on. Otherwise a task that the term has left behind could
+        confirm its leadership, and begin a call that runs beside the next leader.
+        """
+        self._is_handing_over = True
+        await self.thread_calls.wait()
 
     def keep_lease(self) -> None:
         """Let the Lease expire at the end of the term, instead of releasing it."""

@@ -27,8 +27,7 @@ class ThreadCalls:
     def __init__(self) -> None:
         self._mark = ContextVar[bool]("inside a term of leadership")
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._left: set[object] = set()
-        self._counts_new_calls = True
+        self._left: set[object] | None = None
 
     @contextmanager
     def collecting(self) -> Iterator[None]:
@@ -41,18 +40,13 @@ class ThreadCalls:
             with suppress(ValueError):  # The reset fails if another task exits the block, as a pytest fixture's does.
                 self._mark.reset(token)
 
-    def expect_call(self) -> None:
-        """Let the next question count new calls again, because the program has just confirmed that it is the leader."""
-        self._counts_new_calls = True
-
     def are_running(self) -> bool:
         """Return whether a call is left from the term's work. Ask only once that work has ended, but from any thread.
 
-        Calls that begin after the first question count only after `expect_call`. The others come from a task that the
-        term's code has left behind, such as a client's poller, which may go on for ever.
+        Calls that begin after the first question do not count. They come from a task that the term's code has left
+        behind, such as a client's poller, which may go on for ever.
         """
-        if self._counts_new_calls:
-            self._counts_new_calls = False
+        if self._left is None:
             self._left = self._find()
         elif self._left:
             self._left &= self._find()

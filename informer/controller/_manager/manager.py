@@ -645,7 +645,8 @@ class Manager:
             self._end_backoffs()
             async with self._gate.catching_up():
                 await self._work(leadership, thread_calls)
-            await thread_calls.wait()
+            if isinstance(leadership, ElectedLeadership):
+                await leadership.wait_for_thread_calls()
 
     def _end_backoffs(self) -> None:
         """Make failing informers retry now, because the elector has found that the API server is reachable.

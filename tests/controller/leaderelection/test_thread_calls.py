@@ -198,34 +198,32 @@ async def test_shutdown_waits_for_a_tasks_call(server, api, fatal, driver):
     assert (record(server)["holderIdentity"], fatal.reasons) == ("", [])
 
 
-async def test_shutdown_waits_for_a_later_call_after_a_check(server, api, fatal, driver):
-    """When a background task confirms its leadership during a shutdown and begins another call, the Lease should be held
-    until that call returns too.
-    """
-    first, tasks = Driver(), []
+async def test_no_checked_call_begins_while_a_shutdown_waits(server, api, fatal, driver):
+    """When a shutdown waits for a background task's call, that task's next check should fail, and the Lease be released."""
+    tasks = []
 
-    async def steps(context):
-        for step in (first, driver):
+    async def poll(context):
+        while True:
             context.check_leader()
-            await asyncio.to_thread(step)
+            await asyncio.to_thread(driver)
 
     async def reconcile(_obj, context):
-        tasks.append(asyncio.create_task(steps(context)))
+        tasks.append(asyncio.create_task(poll(context)))
 
     server.create(WEBSITES, website())
     manager = new_manager(api, fatal)
     await manager.start()
     manager.controller(manager.factory.informer(WEBSITES), reconcile)
-    await first.running()
-    stopping = asyncio.create_task(manager.stop())
-    await asyncio.sleep(0.3)
-    first.may_end.set()
     await driver.running()
-    await asyncio.sleep(0.5)
+    stopping = asyncio.create_task(manager.stop())
+    await asyncio.sleep(1)
     assert (stopping.done(), record(server)["holderIdentity"]) == (False, "me")
+    driver.began.clear()
     driver.may_end.set()
-    await asyncio.gather(stopping, *tasks)
-    assert (record(server)["holderIdentity"], fatal.reasons) == ("", [])
+    with pytest.raises(NotLeaderError):
+        await tasks[0]
+    await stopping
+    assert (driver.began.is_set(), record(server)["holderIdentity"], fatal.reasons) == (False, "", [])
 
 
 async def test_shutdown_waits_for_a_call_that_is_still_queued(server, api, fatal, driver):
