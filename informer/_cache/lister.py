@@ -57,9 +57,15 @@ class Lister[T]:
     """
 
     def __init__(
-        self, resource: Resource, caches: Mapping[str, Cache[T]], namespace: str = "", group: CacheGroup | None = None
+        self,
+        resource: Resource,
+        caches: Mapping[str, Cache[T]],
+        namespace: str = "",
+        group: CacheGroup | None = None,
+        server: str = "",
     ) -> None:
         self._resource = resource
+        self._server = server
         self._caches = caches  # by namespace; the informer changes this dict, possibly in another thread
         self._only = caches.get("")  # None if the informer watches a list of namespaces
         self._group = group
@@ -208,7 +214,7 @@ class Lister[T]:
             item = state.items.get(key)
             if item is not None:
                 if (reads := current_reads.get()) is not None:
-                    reads.add_item(self._resource, item)
+                    reads.add_item(self._resource, item, self._server)
                 return item.object
             quarantined = state.quarantined.get(key)
             if quarantined is not None:
@@ -255,7 +261,7 @@ class Lister[T]:
             moves = state.moves
             if (item := state.items.get(key)) is not None:
                 if (reads := current_reads.get()) is not None:
-                    reads.add_item(self._resource, item)
+                    reads.add_item(self._resource, item, self._server)
                 return item.object
             if (quarantined := state.quarantined.get(key)) is not None:
                 if quarantined.last_good is None or is_known_bad(quarantined.withheld.entry.problems):
@@ -316,7 +322,7 @@ class Lister[T]:
         reads = current_reads.get()
         if reads is None:
             return
-        reads.add_listing(self._resource, items)
+        reads.add_listing(self._resource, items, self._server)
         for state in states:
             if state.quarantined:
                 reads.add_omitted(state.quarantine_snapshot(), namespace, label_selector)

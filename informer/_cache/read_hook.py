@@ -28,10 +28,10 @@ class QuarantineSnapshot:
 class ReadHook(Protocol):
     """Receives the reads of listers, possibly in several threads. It may keep an argument without copying it."""
 
-    def add_item(self, resource: Resource, item: Item[Any]) -> None:
-        """Record an object that was read by name."""
+    def add_item(self, resource: Resource, item: Item[Any], server: str) -> None:
+        """Record an object that was read by name. `server` is the address of its API server, if that is known."""
 
-    def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:
+    def add_listing(self, resource: Resource, listing: Collection[Item[Any]], server: str) -> None:
         """Record the objects of a listing."""
 
     def add_withheld(self, resource: Resource, entries: Collection[QuarantinedObject]) -> None:

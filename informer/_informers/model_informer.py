@@ -29,7 +29,9 @@ class ModelInformer(SharedInformer[Any]):
         super().__init__(source, options=options)
         runtime = self._runtime
         runtime.reader = reader
-        runtime.lister = InstanceLister(self.resource, runtime.caches, runtime.origin.namespace, runtime.group)
+        runtime.lister = InstanceLister(
+            self.resource, runtime.caches, runtime.origin.namespace, runtime.group, runtime.origin.server
+        )
         runtime.queue_type = InstanceQueue
 
     def add_index(self, name: str, values: Callable[[Any], Iterable[str]], /) -> Index[Any]:

@@ -85,7 +85,9 @@ class InformerRuntime[T]:
         self.shard = first.info.shard
         self.origin = first.info.origin if self.per_namespace is None else evolve(first.info.origin, namespace="")
         self.misses = Misses(self._resource, self.origin.namespace)
-        self.stored = self.lister = Lister(self.resource, self.caches, self.origin.namespace, self.group)
+        self.stored = self.lister = Lister(
+            self.resource, self.caches, self.origin.namespace, self.group, self.origin.server
+        )
         self.reader: Reader[T] | None = None
         self.decode: object = None
         self.keeps_managed_fields = True

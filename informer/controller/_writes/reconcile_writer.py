@@ -176,8 +176,8 @@ class ReconcileWriter:
         is_before_whole = before is not None and self.observed.is_whole(resource, before)
         response = await self.send(resource, key, request, KubeObject.parse)
         self.own_changes.add(resource, OwnChange(request, before, is_before_whole, response))
-        if (resource, key) in self.history.refused_states and request.subresource != "scale":
-            self.history.refused_states[resource, key] = response
+        if (states := self.history.refused_states.get((resource, key))) and request.subresource != "scale":
+            states[1:] = [response]
         is_noop = before is not None and _was_noop(request, before, response)
         self.add_write(resource, response, is_whole_object=request.subresource != "scale", is_noop=is_noop)
         return response
@@ -208,6 +208,10 @@ class ReconcileWriter:
         self.baselines.forget(resource, key)
         self._append(Write(resource, key, uid, version, None))
         self.observed.on_write(resource, key, LastWrite(uid))
+
+    def deleted_uids(self) -> set[str]:
+        """Return the uids of the objects that this reconcile has deleted."""
+        return {write.uid for write in self.writes if write.object is None}
 
     def written_version(self, resource: Resource, key: str) -> str:
         """Return the resourceVersion of this reconcile's last write to an object. Empty if there was none."""

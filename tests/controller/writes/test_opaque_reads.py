@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from informer import ApiError, InformerFactory, Resource
+from informer import ApiError, InformerFactory, KubeObject, Resource
+from informer.testing import FakeApiServer
 from tests.controller.operating import WEBSITES, once, operating, website
 
 THINGS = Resource("example.test", "v1", "things", kind="Thing")
@@ -141,13 +142,16 @@ async def test_opaque_read_does_not_replace_the_latest_read(server, thing):
     assert thing.stored == "a"
 
 
-async def test_retry_converges_although_another_field_keeps_changing(server, thing):
+@pytest.mark.parametrize("edits_first", [False, True])
+async def test_retry_converges_although_another_field_keeps_changing(server, thing, edits_first):
     """When another client changes another field after every read, the first retry should store the list."""
     attempts = []
 
     async def reconcile(_, context):
         attempts.append(thing.lister["shop/t"])
         thing.other_sets(heartbeat=len(attempts))
+        if edits_first:
+            await context.edit(THINGS, "t", lambda obj: obj | {"spec": obj["spec"] | {"attempt": len(attempts)}})
         await patch(context, [*attempts[-1], "m"])
 
     async with operating(server, reconcile, thing.setup):
@@ -225,6 +229,39 @@ async def test_object_that_the_reconcile_has_recreated_can_be_patched(server, th
         await asyncio.sleep(5)
     assert thing.stored == "cm"
     assert [one.method for one in server.requests].count("DELETE") == 1
+
+
+async def test_object_that_the_reconcile_has_deleted_is_no_predecessor(server, thing):
+    """When a reconcile deletes an object that another client then recreates, it should be able to patch the new list."""
+
+    def setup(manager, _controller):
+        thing.lister = manager.factory.informer(THINGS).lister
+
+    async def reconcile(_, context):
+        await context.delete(THINGS, "t", uid=thing.lister["shop/t"].uid)
+        server.create(THINGS, {"metadata": {"name": "t", "namespace": "shop"}, "spec": {"items": [*"ab"]}})
+        await asyncio.sleep(1)
+        await patch(context, "m")
+
+    async with operating(server, reconcile, setup):
+        await asyncio.sleep(5)
+    assert thing.stored == "m"
+
+
+@pytest.mark.parametrize("decode", [None, KubeObject.to_dict], ids=["plain", "opaque"])
+async def test_list_can_be_copied_from_another_cluster(server, thing, decode):
+    """When a reconcile reads a namesake in another cluster, it should be able to patch that list into its own."""
+
+    async def reconcile(_, context):
+        await patch(context, things.lister["shop/t"]["spec"]["items"])
+
+    async with FakeApiServer([THINGS]) as remote, remote.api_client() as api, InformerFactory(api) as factory:
+        remote.create(THINGS, {"metadata": {"name": "t", "namespace": "shop"}, "spec": {"items": [*"xy"]}})
+        things = factory.informer(THINGS, decode=decode)
+        await things.wait_for_sync()
+        async with operating(server, reconcile, thing.setup):
+            await asyncio.sleep(5)
+    assert thing.stored == "xy"
 
 
 async def test_list_of_a_recreated_object_is_kept(server, thing):

@@ -58,8 +58,7 @@ def _opaque_reads(reconcile: ReconcileWriter, resource: Resource, key: str) -> l
     observed = reconcile.observed
     seen = [observed.last_seen(resource, key), *(read.state for read in reconcile.reads.states(resource, key))]
     states = [state for state in seen if isinstance(state, KubeObject) and observed.is_whole(resource, state)]
-    if refused := reconcile.history.refused_states.get((resource, key)):
-        states.append(refused)
+    states += reconcile.history.refused_states.get((resource, key), [])
     for write in reconcile.own_changes.of(resource, key):
         if write.before and write.is_before_whole:
             states.append(write.before)
@@ -108,7 +107,7 @@ def require_nothing_undone(
     def refuse(path: Path, danger: str) -> NoReturn:
         reconcile.history.list_conflicts[resource, stored.key] = True
         if any(read.is_opaque for read in reads):
-            reconcile.history.refused_states[resource, stored.key] = stored
+            reconcile.history.refused_states[resource, stored.key] = [stored]
         raise ListConflictError(
             f"another client may have changed {path_text(path)} of {resource} {stored.key} since this reconcile read"
             f" it, {danger}; context.edit() changes a list without such conflicts",
@@ -116,7 +115,7 @@ def require_nothing_undone(
             reason="Conflict",
         )
 
-    if of_any_uid and not reads:
+    if not reads and _was_recreated(reconcile, resource, of_any_uid):
         for path in _changed_lists(stored, replaced):
             refuse(path, "by recreating the object")
     if not reads or any(is_older(stored.resource_version, read.state.resource_version) for read in reads):
@@ -136,6 +135,13 @@ def require_nothing_undone(
         for path, changes in changes_between(read.state, writes, stored, shown).items():
             if _may_undo(changes, is_latest=_is_latest_for(path, read, latest, all_writes)):
                 refuse(path, "and the patch would undo that")
+
+
+def _was_recreated(reconcile: ReconcileWriter, resource: Resource, reads: Sequence[Read]) -> bool:
+    """Return whether reads with another uid than the stored one show a predecessor that another client has deleted."""
+    if not reconcile.reads.servers(resource) <= {reconcile.writer.api.server}:
+        return False  # they may show a namesake in another cluster
+    return not {read.state.uid for read in reads} <= reconcile.deleted_uids()
 
 
 def _changed_lists(stored: KubeObject, replaced: Replaced) -> list[Path]:

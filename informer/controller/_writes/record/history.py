@@ -130,8 +130,9 @@ class History:
         list_conflicts: The objects for which this reconcile (True) or an earlier attempt (False) was refused a patch of a
             list. The cause may be our own write, so writes to them get a precondition as proof. Otherwise every retry
             could fail.
-        refused_states: For those that were read through `decode`, the state at the refusal or after our last write. It
-            stands in for the retry's `OpaqueRead`, which would otherwise be refused whenever any field changes.
+        refused_states: For those that were read through `decode`, the last state that the earlier attempts saw, and then
+            the result of this reconcile's last write. One of them stands in for a retry's `OpaqueRead`, which would
+            otherwise be refused whenever any field of the object changes.
         has_logged_traceback: Whether one of the current consecutive failures was logged with its traceback.
         deferred_owners: The objects that a finalizer created without their owner reference. See
             `ownership/deferred_owners.py`.
@@ -150,7 +151,7 @@ class History:
     hot_loop: HotLoopDetector = Factory(HotLoopDetector)
     races: int = 0
     list_conflicts: dict[tuple[Resource, str], bool] = Factory(dict)
-    refused_states: dict[tuple[Resource, str], KubeObject] = Factory(dict)
+    refused_states: dict[tuple[Resource, str], list[KubeObject]] = Factory(dict)
     has_logged_traceback: bool = False
     deferred_owners: dict[WriteId, DeferredOwner] = Factory(dict)
     saved_owners: str | None = None
@@ -346,7 +347,7 @@ class History:
         if kept:
             kept |= self.list_conflicts.keys() & {write_id[:2] for write_id in self._current}
         self.list_conflicts = dict.fromkeys(kept, False)
-        self.refused_states = {target: state for target, state in self.refused_states.items() if target in kept}
+        self.refused_states = {target: states[-1:] for target, states in self.refused_states.items() if target in kept}
 
     def _unreached_contributions(self) -> dict[WriteId, WriteRecord]:
         """Return the fields that earlier shared applies hold, if the reconcile has made none, as after an early return.

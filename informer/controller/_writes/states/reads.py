@@ -70,17 +70,20 @@ class Reads:
         if self._is_open:
             self._of(resource).add(resource.version, key, obj, is_result=is_result)
 
-    def add_item(self, resource: Resource, item: Item[Any]) -> None:
+    def add_item(self, resource: Resource, item: Item[Any], server: str) -> None:
         """Record an object that the caller has read from a lister by name."""
         if self._is_open:
             reads = self._of(resource)
+            reads.servers.add(server)
             reads.add_pending(resource.version, item.key)
             reads.add_item(resource.version, item)
 
-    def add_listing(self, resource: Resource, listing: Collection[Item[Any]]) -> None:
+    def add_listing(self, resource: Resource, listing: Collection[Item[Any]], server: str) -> None:
         """Record the objects of a listing. The collection is not copied, so it must not change afterwards."""
         if self._is_open and listing:
-            self._of(resource).add_listing(resource.version, listing)
+            reads = self._of(resource)
+            reads.servers.add(server)
+            reads.add_listing(resource.version, listing)
 
     def add_withheld(self, resource: Resource, entries: Collection[QuarantinedObject]) -> None:
         """Record a listing of quarantined objects."""
@@ -113,6 +116,10 @@ class Reads:
         reads.add_pending(resource.version, key)
         return [*reads.opaque.get((resource.version, key), ())]
 
+    def servers(self, resource: Resource) -> set[str]:
+        """Return the addresses of the API servers whose listers have shown the caller objects of a resource."""
+        return self._of(resource).servers
+
     def all_states(self, resource: Resource) -> list[KubeObject]:
         """Return every state in which the caller has read an object of a resource."""
         reads = self._of(resource)
@@ -139,11 +146,13 @@ class _ResourceReads:
     Attributes:
         listed: The entry with which a listing has last returned each key.
         opaque: The opaque reads, by API version and key.
+        servers: The API servers of the listers that were read. An unknown one is an empty string.
     """
 
     def __init__(self) -> None:
         self.listed: dict[str, Item[Any] | QuarantinedObject] = {}
         self.opaque: defaultdict[tuple[str, str], list[OpaqueRead]] = defaultdict(list)
+        self.servers: set[str] = set()
         self._states: defaultdict[tuple[str, str], list[Read]] = defaultdict(list)  # by API version and key
         self._pending: defaultdict[str, dict[str, Item[Any]]] = defaultdict(dict)  # by API version, and then by key
         self._unindexed: list[tuple[str, Collection[Item[Any]]]] = []
