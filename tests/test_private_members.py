@@ -10,9 +10,13 @@ ROOT = Path(__file__).parent.parent
 OF_THE_STANDARD_LIBRARY = {"_replace", "_name"}  # of a named tuple, and of the special forms in `typing`
 
 
-def defined(tree):
+def relevant_nodes(source):
+    return [node for node in ast.walk(ast.parse(source)) if type(node) in {ast.Attribute, ast.Call, ast.ClassDef}]
+
+
+def defined(nodes):
     """Yield the members that the classes of a module declare, or assign through `self`."""
-    for node in ast.walk(tree):
+    for node in nodes:
         match node:
             case ast.Attribute(ast.Name("self"), name, ast.Store()):
                 yield name
@@ -25,9 +29,9 @@ def defined(tree):
                             yield name
 
 
-def used(tree):
+def used(nodes):
     """Yield the private members that a module uses, also by a string."""
-    for node in ast.walk(tree):
+    for node in nodes:
         match node:
             case ast.Attribute(attr=name) | ast.Call(
                 ast.Name("getattr" | "hasattr" | "setattr"), [_, ast.Constant(str(name)), *_]
@@ -37,15 +41,15 @@ def used(tree):
 
 def uses_across_folders(sources):
     """Return each use of a private name that only other folders define. `sources` has the code for each path."""
-    trees = {Path(path): ast.parse(source) for path, source in sources.items()}
+    modules = {Path(path): relevant_nodes(source) for path, source in sources.items()}
     folders = defaultdict(set)
-    for path, tree in trees.items():
-        for name in defined(tree):
+    for path, nodes in modules.items():
+        for name in defined(nodes):
             folders[name].add(path.parent.parts[:2])
     return [
         f"{path.as_posix()} uses {name}"
-        for path, tree in trees.items()
-        for name in used(tree)
+        for path, nodes in modules.items()
+        for name in used(nodes)
         if name in folders and path.parent.parts[:2] not in folders[name]
     ]
 

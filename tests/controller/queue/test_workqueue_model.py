@@ -4,6 +4,7 @@ import asyncio
 import os
 from typing import Any
 
+import pytest
 from attrs import define, evolve
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
@@ -203,7 +204,7 @@ class QueueMachine(RuleBasedStateMachine):
         assert self.queue._entries.keys() == busy
 
 
-TestQueueMachine = QueueMachine.TestCase
+TestQueueMachine = pytest.mark.long(QueueMachine.TestCase)
 TestQueueMachine.settings = settings(
     max_examples=EXAMPLES or 60,
     stateful_step_count=20,
