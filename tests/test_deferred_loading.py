@@ -31,6 +31,7 @@ def run(program: str, *arguments: object) -> subprocess.CompletedProcess[str]:
     return done
 
 
+@pytest.mark.long
 def test_only_programs_of_users_turn_annotations_into_strings():
     """When a file imports from `__future__`, it should be a released program or a test of users' models."""
     files = [*ROOT.glob("*.py"), ROOT / "README.md", *ROOT.glob("docs/*.md")]

@@ -49,7 +49,7 @@ async def cost(job: jobs.Job, size: int, meter: Lines | PeakMemory) -> float:
     return meter.value
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "job",
     [
@@ -106,6 +106,7 @@ async def test_write_records_only_its_own_listed_object(job: jobs.Job) -> None:
     assert {call.args[0].name for call in read.call_args_list} <= {"a", "p0"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("job", [jobs.shared_label_change, jobs.shared_apply_without_marker])
 async def test_managed_fields_are_not_parsed_for_each_parent(job: jobs.Job) -> None:
     """When a shared object has ten times as many parents, an apply should not parse `managedFields` more often."""

@@ -157,7 +157,7 @@ def test_watch_events_do_not_share_an_http_chunk_or_tls_record(server: runs.Serv
         assert event == PODS.events["MODIFIED"].fill(number, FIRST_VERSION + 30 + number)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["reads", "quarantined", "evictions", "controller"])
 def test_microbenchmarks_print_a_number_for_each_operation(
     what: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

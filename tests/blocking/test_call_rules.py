@@ -80,7 +80,7 @@ def press_ctrl_c():
 # ---------------------------------------------------------------------- Ctrl-C
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("method", [*WAITS, *WAITS_FOR_THE_STOP])
 def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
     """When the user presses Ctrl-C during a blocking call such as an informer's `relist()`, that call should raise
@@ -140,7 +140,7 @@ def outcome_of_a_stop_during(method, factory, call, hold):
     return outcome
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("method", [method for method in WAITS if method != "SharedInformer.remove_namespace"])
 def test_waiting_method_raises_when_the_factory_is_stopped(factory, call, hold, method):
     """When an informer's factory is stopped while a method such as `relist` or `wait_until` is blocked, that method
@@ -179,7 +179,7 @@ def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
     assert removal.result() is None
 
 
-@pytest.mark.quick_cases(9)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("method", CALLS)
 def test_methods_that_need_a_running_factory_raise_after_stop(factory, call, method):
     """When an InformerFactory has been stopped, methods that need it running, such as an informer's `relist()`, should
@@ -196,7 +196,7 @@ def test_methods_that_need_a_running_factory_raise_after_stop(factory, call, met
 # ---------------------------------------------------------------------- other threads and processes
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("method", CALLS)
 def test_methods_can_be_called_from_a_handler(server, factory, pods, call, method):
     """When an event handler calls a method of its own informer or factory, the call should return without a deadlock."""
@@ -218,7 +218,7 @@ def test_methods_can_be_called_from_a_handler(server, factory, pods, call, metho
     thread.join(SECONDS)
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("method", [method for method in CALLS if method != "InformerFactory.quarantined"])
 def test_blocking_call_from_an_index_function_is_rejected(pods, call, method, caplog):
     """When an index function calls a blocking method such as `informer.relist()`, the call should fail with an

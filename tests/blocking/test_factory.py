@@ -191,6 +191,7 @@ READS = [
 ]
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("arguments", [{}, {"model": Pod}, {"namespace": ["default"]}], ids=str)
 def test_reads_raise_after_the_stop(server, factory, arguments):
     """When the factory has stopped, every read from its listers and indexes should raise "the factory was stopped"

@@ -161,6 +161,7 @@ def test_uwsgi_without_threads_causes_a_warning(client, monkeypatch, caplog, uws
 # ---------------------------------------------------------------------- wait_until
 
 
+@pytest.mark.quick_cases(1)
 def test_wait_until_checks_each_version_in_the_calling_thread(server, factory):
     """When a thread waits for a pod with `informer.wait_until(pod_key, predicate)`, the predicate should run in that
     thread and see each version of the pod in order, even if the predicate is slow.
@@ -234,7 +235,7 @@ def test_slow_predicate_skips_the_oldest_updates(server, client):
     assert seen == [None, "3", "4"]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("error", [WaitError("no"), TimeoutError(), SystemExit(3), KeyboardInterrupt()], ids=repr)
 def test_predicate_exception_propagates(pods, error):
     """When its predicate raises, `wait_until` should raise the same exception and leave the informer running."""

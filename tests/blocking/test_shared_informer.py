@@ -31,6 +31,7 @@ def test_each_handler_runs_in_order_in_its_own_thread(server, pods):
     release.set()
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("callbacks", "message"),
     [
@@ -48,6 +49,7 @@ def test_invalid_callbacks_are_rejected(pods, callbacks, message):
         pods.add_handler(**callbacks)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(("fail", "text"), [(int, "invalid literal"), (sys.exit, "on_add called sys.exit()")])
 def test_handler_error_is_logged_and_delivery_continues(pods, fail, text, caplog):
     """When a handler raises or calls sys.exit(), the informer should log the error and deliver the next event."""

@@ -38,6 +38,7 @@ def test_delay_stays_within_bounds_for_any_number_of_failures(chances: Iterator[
         assert low <= backoff.next() <= 2 * low
 
 
+@pytest.mark.long
 @given(st.floats(1000, 1e7), st.floats(0, 1, exclude_max=True))
 def test_watch_of_exactly_healthy_after_counts_as_healthy(opened: float, chance: float) -> None:
     """When a watch stays open for exactly `healthy_after` seconds, the minimum that resets the backoff, `RetryDelays`

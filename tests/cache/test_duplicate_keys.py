@@ -57,6 +57,7 @@ async def test_duplicate_key_makes_the_cache_incomplete(caplog):
     assert "the key 'shop/a'" in warning
 
 
+@pytest.mark.quick_cases(9)
 @pytest.mark.parametrize("version", ["1", ""], ids=["versioned", "unversioned"])
 @pytest.mark.parametrize("decode", [None, lambda _obj: object()], ids=["plain", "incomparable"])
 @pytest.mark.parametrize("first", ["1m", "invalid"])

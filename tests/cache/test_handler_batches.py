@@ -65,6 +65,7 @@ async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handl
     assert handler.backlog == 0
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("inherits_context", [True, False])
 async def test_threaded_handler_gets_no_events_after_asking_a_task_to_remove_it(informer, inherits_context):
     """When an event handler in a worker thread signals an asyncio task to call `handler.remove()`, the handler should
@@ -163,6 +164,7 @@ async def test_outside_cancellation_loses_no_change(informer, caplog, add_handle
     assert pause.calls == NAMES
 
 
+@pytest.mark.long
 async def test_changes_are_merged_while_a_handler_thread_is_blocked(informer, fake, add_handler):
     """When a handler's thread is blocked and its queue overflows, the pending changes of each object should be merged.
     An add followed by a delete should disappear, and an add followed by updates should carry the updated object.

@@ -591,7 +591,7 @@ async def test_wait_for_sync_raises_if_the_handler_can_never_sync(how: str) -> N
 # ---------------------------------------------------------------------- handlers that remove handlers
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 @pytest.mark.parametrize("how", ["await", "gather", "in a thread"])
 async def test_handlers_that_remove_each_other_do_not_deadlock(fake: FakeListerWatcher, count: int, how: str) -> None:

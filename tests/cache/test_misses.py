@@ -74,7 +74,7 @@ def synced(factory):
     return lister_of
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(3)
 @each_read
 @pytest.mark.parametrize(
     "options",
@@ -123,7 +123,7 @@ async def test_listing_of_an_unwatched_namespace_raises(synced, namespace, listi
         listing(lister, namespace="bank")
 
 
-@pytest.mark.quick_cases(9)
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("namespace", [None, "shop", ["shop"]])
 @pytest.mark.parametrize("key", ["shop/db", "", "..", "shop/", "bank/", "/", "shop/a/b", "bank/a/b", "Not Valid/web"])
 async def test_missing_or_impossible_name_is_absent(synced, namespace, key):
@@ -184,7 +184,7 @@ async def test_source_with_rows_without_a_namespace_can_lack_a_name(namespaces, 
         assert is_absent(hosts.lister, "b")
 
 
-@pytest.mark.quick_cases(10)
+@pytest.mark.quick_cases(4)
 @each_listing
 @pytest.mark.parametrize("argument", ["label_selector", "namespace"])
 @pytest.mark.parametrize("empty", [{}, [], (), 0, False])

@@ -268,7 +268,7 @@ ROWS: list[Row] = [
 ]  # fmt: skip
 
 
-@pytest.mark.quick_cases(17)
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize(
     ("answers", "requests", "store_calls"), [row[1:] for row in ROWS], ids=[row[0] for row in ROWS]
 )
@@ -382,7 +382,7 @@ async def test_streaming_list_fills_the_store_or_falls_back_to_a_list(
         assert not one.source.answers
 
 
-@pytest.mark.quick_cases(21)
+@pytest.mark.quick_cases(17)
 @pytest.mark.parametrize(
     "error",
     [
@@ -483,7 +483,7 @@ async def test_store_error_during_an_event_stops_the_reflector(event: Any) -> No
     assert caught.value is bug
 
 
-@pytest.mark.quick_cases(28)
+@pytest.mark.quick_cases(16)
 @pytest.mark.parametrize("turns", range(30))
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_cancellation_at_any_point_leaves_nothing_open(

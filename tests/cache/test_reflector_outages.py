@@ -124,7 +124,7 @@ async def outages(server: Server, rng: random.Random) -> None:
         await server.outage(rng.choice([20, 90, 700]))
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_watches_reopen_as_quickly_as_before_the_outages(seed: int) -> None:
     """When the API server has recovered from a series of outages, the reflector should reopen its watches about as
@@ -142,7 +142,7 @@ async def test_watches_reopen_as_quickly_as_before_the_outages(seed: int) -> Non
     assert after.count(0) > len(after) / 2
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_watch_is_open_most_of_the_time_while_lists_fail(seed: int) -> None:
     """When watches work again after an outage but LISTs keep failing, the reflector should have a watch open most of
@@ -160,7 +160,7 @@ async def test_watch_is_open_most_of_the_time_while_lists_fail(seed: int) -> Non
     assert lags.count(0) > len(lags) / 2
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_cache_catches_up_within_a_minute_of_each_outage(seed: int) -> None:
     """When the cache's resource version is compacted during each of several outages, the reflector should catch up
@@ -176,7 +176,7 @@ async def test_cache_catches_up_within_a_minute_of_each_outage(seed: int) -> Non
             await asyncio.sleep(rng.uniform(0, 20))
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("fault", ["down", "every version expires", "every watch breaks"])
 async def test_failing_server_gets_no_storm_of_requests(fault: str, seed: int) -> None:

@@ -169,7 +169,6 @@ REFUSALS = [
 ]
 
 
-@pytest.mark.quick_cases(21)
 @pytest.mark.parametrize(("phase", "error", "after", "delayed", "kept"), REFUSALS)
 def test_kind_of_error_decides_between_watching_again_and_relisting(
     phase: Phase, error: Exception, after: Phase, delayed: bool, kept: bool

@@ -203,6 +203,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(some_checks, values, values)
 def test_combined_validator_never_accepts_an_invalid_object(all_checks, spec, status):
     """When several field validators are combined into one for speed, the combined validator should reject every object
@@ -312,6 +313,7 @@ def test_go_type_selects_the_timestamp_format():
 FEW = 3
 
 
+@pytest.mark.long
 @given(
     st.lists(st.sampled_from([b"{}", b'{"other":1}', b'{"refesh":1}', b'{"refresh":null}', b"no JSON"]), max_size=20)
 )

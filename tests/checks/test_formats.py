@@ -39,7 +39,7 @@ def test_go_duration_table_is_complete():
     assert sum(row["ok"] for row in TABLE) == 157
 
 
-@pytest.mark.quick_cases(56)
+@pytest.mark.quick_cases(23)
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: ascii(row["input"])[:40])
 def test_duration_agrees_with_go(row):
     """When our duration parser is given a string, it should agree with Go's `time.ParseDuration` on whether the string

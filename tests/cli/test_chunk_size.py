@@ -54,7 +54,7 @@ async def test_search_for_unreadable_objects_lists_in_chunks(server, cli, messag
     assert (named(found.out), max(limits(server))) == ([key], 20)
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.usefixtures("pools")
 @both_modes
 @pytest.mark.parametrize(
@@ -76,6 +76,7 @@ async def test_scan_names_chunk_size_if_a_list_breaks_off_or_gets_a_504(server, 
     assert (await cli("scan", "nodepools", "-A", *mode)).error.endswith(old_ending + ADVICE)
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.usefixtures("pools")
 @both_modes
 @pytest.mark.parametrize(
@@ -95,7 +96,7 @@ async def test_scan_names_chunk_size_if_a_list_never_begins(server, cli, mode, f
     assert (await cli("scan", "nodepools", "-A", *mode)).error.endswith(old_ending + ADVICE)
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.usefixtures("pools")
 @both_modes
 @pytest.mark.parametrize(

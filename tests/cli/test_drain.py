@@ -34,6 +34,7 @@ async def server() -> AsyncIterator[Simulation]:
         yield running
 
 
+@pytest.mark.long
 async def test_kubectl_flags_are_honoured(server: Simulation, cli: Cli) -> None:
     """When `drain` gets flags of `kubectl drain`, such as `--force`, `--grace-period` and `--pod-selector`, it should
     honour them and print its progress as plain lines.
@@ -57,7 +58,7 @@ async def test_kubectl_flags_are_honoured(server: Simulation, cli: Cli) -> None:
     ] == [7]
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "line",
     [
@@ -165,7 +166,7 @@ async def test_hung_request_is_retried_after_the_request_timeout(server: Simulat
     assert ((await cli("drain", "n0", "n1", "--request-timeout=2")).code, server.elapsed < 10) == (0, True)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "rounds"),
     [
@@ -202,6 +203,7 @@ async def test_replicas_are_evicted_together_only_without_keep_one_ready(
     assert (first == second) is together
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("flags", "code"),
     [("--dry-run=server", 1), ("--dry-run=server --timeout=1m", 1), ("--dry-run=client", 0), ("--dry-run", 0)],
@@ -277,6 +279,7 @@ def test_progress_of_many_nodes_fits_the_terminal() -> None:
     assert len(frame(states, 2, 1)) == 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("flag", "pod"),
     [
@@ -362,7 +365,7 @@ async def test_timeout_covers_the_node_lookup(server: Simulation, cli: Cli) -> N
     assert "error: n0: time is up" in outcome.err
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("flag", ["--skip-wait-for-delete-timeout", "--volume-timeout"])
 async def test_leftover_fails_the_command_unless_a_flag_accepts_it(server: Simulation, cli: Cli, flag: str) -> None:
     """When a pod may still be running or a volume stays attached, it should exit with 1 and name the flag that accepts it."""
@@ -376,6 +379,7 @@ async def test_leftover_fails_the_command_unless_a_flag_accepts_it(server: Simul
     assert (await cli("drain", "n0", flag, "1s" if flag == "--volume-timeout" else "1")).code == 0
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("mode", ["--dry-run=client", "--dry-run=server", "--dry-run=server --timeout=1m"])
 async def test_dry_run_of_an_unreachable_node(server: Simulation, cli: Cli, mode: str) -> None:
     """When an unreachable node has a pod, a dry run should exit with the code that the real drain would have."""

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 CHECK = "--check=duration:spec.nodeDrainTimeout"
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [

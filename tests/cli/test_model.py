@@ -71,6 +71,7 @@ async def test_misspelled_model_field_makes_the_objects_invalid(cli: Cli) -> Non
     assert "Spec.node_drain_timeout reads the key 'node_drain_timeout', but the object has 'nodeD" in found.out
 
 
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize(
     ("text", "error"),
     [

@@ -277,6 +277,7 @@ async def test_several_fix_commands_get_a_hint_to_unset_value(server: FakeApiSer
     assert hint in (await cli("scan", "nodepools", "-A", *CHECK)).out
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("arguments", "by"),
     [
@@ -308,6 +309,7 @@ async def test_clean_result_names_the_validators(
     assert (found.code, found.out.rpartition(", ")[2]) == (0, f"and none is invalid{by}\n")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("command", ["scan", "watch"])
 async def test_errors_name_the_cluster(server: FakeApiServer, cli: Cli, command: str) -> None:
     """When the `scan` or `watch` command fails because a kind or CRD is missing or a LIST is forbidden, its error
@@ -334,6 +336,7 @@ async def test_crd_file_replaces_the_crd_of_the_cluster(server: FakeApiServer, c
     assert server._list_requests(CRDS) == []
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize(
     ("content", "message"),
     [
@@ -384,7 +387,7 @@ async def test_print_rules_without_a_crd_says_that_it_needs_a_custom_resource(cl
     assert "--print-rules works only for custom resources" in found.error
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("fault", "message"),
     [

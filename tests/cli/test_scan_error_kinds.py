@@ -57,7 +57,7 @@ async def test_kind_is_taken_from_the_surrounding_log_record(cli: Cli, log: str)
     assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "log",
     [
@@ -110,6 +110,7 @@ async def test_built_in_kind_is_searched_when_the_log_names_it(server: FakeApiSe
 REPLICAS = "json: cannot unmarshal string into Go struct field NodePoolSpec.spec.replicas of type int32"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "before",
     [
@@ -201,7 +202,7 @@ NO_ZONES = "missing field `zones` at line 1 column 9"
 ZONES = {"type": "object", "properties": {"zones": TEXT}}
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("log", "arguments", "schema", "spec", "older"),
     [

@@ -134,7 +134,7 @@ async def scan_specs(server, cli, specs, line=DAY_IN_SPEC):
     return found.code, fields(found.json["bad"]), sorted(fields(found.json["possible"]))
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("others", [{}, {"hub": "docker.io/istio", "values.global.hub": "docker.io/istio"}])
 @pytest.mark.parametrize("retention", ["retention", "prometheus.retention", "values.prometheus.retention"])
 @pytest.mark.parametrize("holder", ["a", "c"])

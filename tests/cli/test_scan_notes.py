@@ -14,6 +14,7 @@ TEXT = {"type": "string"}
 WITH_RULE = TEXT | {"x-kubernetes-validations": [{"rule": "self != '0s'"}]}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("how", [CHECK, ("--error", 'time: missing unit in duration "1"')], ids=["check", "error"])
 async def test_commands_of_a_report_need_the_context(server, cli, how, monkeypatch):
     """When a JSON report of a scan with `--context` has commands, it should name the flag on a terminal."""
@@ -34,6 +35,7 @@ async def test_report_can_be_parsed_together_with_stderr(server, cli):
     assert (found.code, found.err) == (1, "")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("name", ["labels", "annotations"])
 async def test_required_key_of_an_absent_map(server, cli, name):
     """When a required label or annotation skips objects that have none, it should suggest a check that finds them."""

@@ -191,7 +191,7 @@ DAMAGED_JSON = [
 ]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("sensitive", [False, True])
 @pytest.mark.parametrize("reason", DAMAGED_JSON)
 async def test_damaged_json_is_located(cli, server, caplog, reason, sensitive):

@@ -116,6 +116,7 @@ async def test_deletion_of_a_newly_invalid_object_is_printed_once(
         assert await screen.lines() == ["ADDED       clusters/a"]
 
 
+@pytest.mark.long
 async def test_outage_and_recovery_are_printed(server: FakeApiServer, capsys: pytest.CaptureFixture[str]) -> None:
     """When the API server goes down, the `watch` command should print one "failing" line with the cause, and then a
     "live" line once the server is back.

@@ -71,7 +71,7 @@ MANAGED = {
 }
 
 
-@pytest.mark.quick_cases(22)
+@pytest.mark.quick_cases(13)
 @pytest.mark.parametrize(
     "items",
     [
@@ -116,6 +116,7 @@ def test_duplicate_items_field_is_rejected(name: bytes) -> None:
         read(b'{"items":[%b],"%b":[]}' % (builtin("a"), name))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("order", [BUILTIN, CUSTOM])
 def test_truncated_list_is_rejected(order: Sequence[str]) -> None:
     """When a LIST response is truncated at any byte, the decoder should raise ApiError."""

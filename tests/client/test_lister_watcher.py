@@ -246,6 +246,7 @@ async def test_non_list_response_is_rejected(server: FakeApiServer, api: Any, bo
     assert "hunter2" not in str(caught.value)
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("item", "log"),
     [
@@ -442,7 +443,7 @@ EVENTS: list[tuple[str, tuple[Any, ...], list[Any]]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.quick_cases(8)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(("steps", "expected"), [row[1:] for row in EVENTS], ids=[row[0] for row in EVENTS])
 async def test_watch_lines_become_events_in_any_chunking(
     server: FakeApiServer, api: Any, steps: tuple[Any, ...], expected: list[Any]

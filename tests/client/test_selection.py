@@ -42,6 +42,7 @@ async def following(
             yield informer
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("way", ["list", "watch", "stream"])
 @pytest.mark.parametrize(
     ("scope", "foreign"),
@@ -199,6 +200,7 @@ A, B, HAS = result("a"), result("b"), result("has", q="x")
 MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"k8s.io/initial-events-end": "true"}}})
 
 
+@pytest.mark.quick_cases(9)
 @pytest.mark.parametrize(
     ("options", "lists", "added", "cached"),
     [

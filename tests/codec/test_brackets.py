@@ -222,6 +222,7 @@ def test_scanner_finds_the_same_end_wherever_a_chunk_stops(text, rest):
         assert scanned_end(data, range(size, len(data) + size, size)) == len(element), size
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("unit", [b"\\n", b'","'], ids=["escapes", "strings"])
 @pytest.mark.parametrize("first_stop", [0, 1_000_001])
 def test_scanner_needs_constant_memory(unit, first_stop):

@@ -49,7 +49,6 @@ def _parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
         monkeypatch.delattr(yaml, "CSafeLoader", raising=False)
 
 
-@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("text", READ)
 def test_ambiguous_values_are_read_as_kubectl_does(text: str) -> None:
     """When YAML parsers disagree about the meaning of a value, `kube_yaml.load` should read it as kubectl does."""

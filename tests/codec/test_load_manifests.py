@@ -95,7 +95,7 @@ def canonical(value: object) -> str:
     return json.dumps(value, sort_keys=True)
 
 
-@pytest.mark.quick_cases(37)
+@pytest.mark.quick_cases(16)
 @pytest.mark.parametrize("text", FILES)
 def test_manifests_are_read_as_kubectl_does(text: str) -> None:
     """When `load_manifests` gets a file's content as str or bytes, it should return the objects that kubectl would
@@ -207,7 +207,7 @@ def test_path_argument_is_rejected_with_a_hint() -> None:
         load_manifests(Path("site.yaml"))
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("anchored", ["TEXT", "{? TEXT : 1}"], ids=["value", "key"])
 @pytest.mark.parametrize(("documents", "aliases"), [(1, 400), (4, 100)])
 def test_aliases_of_long_strings_are_limited(anchored: str, documents: int, aliases: int) -> None:

@@ -10,7 +10,6 @@ NO_LEASE = ["website_operator", "Websites", "my operator", "a/b", "a..b", "a.-b"
 NO_FIELD_MANAGER = ["a" * 129, "é" * 65, "websites\n", "a\tb", "a\u00a0b"]
 
 
-@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("name", "elects"),
     [*((name, True) for name in NO_LEASE + NO_FIELD_MANAGER), *((name, False) for name in NO_FIELD_MANAGER)],

@@ -63,7 +63,7 @@ def comparisons_of_a_record():
     return len(compared)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # the autospec reads aiohttp's deprecated properties
 @pytest.mark.parametrize("function", [evict, evict_node, cordon])
 async def test_autospec_of_a_client_works(function):

@@ -129,6 +129,7 @@ async def test_lasting_object_is_named_beside_a_stream(every, lifetime, own_stat
     assert_within_the_limits(log)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [{}, {"same_names": True}, {"same_names": True, "end": "valid"}],
@@ -142,6 +143,7 @@ async def test_fifty_lasting_objects_are_named_beside_batches(options):
     assert_within_the_limits(log)
 
 
+@pytest.mark.long
 async def test_terminating_objects_are_named_beside_batches_of_others():
     """When batches that are not terminating claim the lines as soon as they are free, it should still name each of 50
     terminating objects every 900 s.
@@ -158,6 +160,7 @@ async def test_new_object_does_not_flush_the_reminders_of_terminating_ones():
     assert (log.times("young"), log.times("younger")) == ([310], [320])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [100, 150, 500])
 async def test_first_line_precedes_the_reminders_of_terminating_objects(count):
     """When objects turn invalid while terminating ones take every line, it should name each before any reminder."""
@@ -171,6 +174,7 @@ async def test_first_line_precedes_the_reminders_of_terminating_objects(count):
     assert_within_the_limits(log)
 
 
+@pytest.mark.long
 async def test_changing_object_keeps_its_place():
     """When a lasting object is updated every few seconds beside a stream, it should still be named every 900 s."""
     updates = [Change(time, "web", "invalid") for time in range(200, 1500, 10)]
@@ -209,6 +213,7 @@ async def test_summary_announces_a_delayed_termination():
     assert log.summaries == [10]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "changes",
     [lasting(100), short_lived(range(1, 1500, 2), 1, same_names=True, end="valid")],
@@ -252,6 +257,7 @@ async def test_usual_order_returns_once_the_log_has_caught_up():
     ]
 
 
+@pytest.mark.long
 async def test_new_object_does_not_wait_for_old_ones():
     """When an object becomes invalid beside 1,000 whose reminders are overdue, it should be named within 3 s."""
     log = await play([*lasting(1000), Change(3301, "young", "invalid"), Change(3400, "younger", "invalid")], 3410)

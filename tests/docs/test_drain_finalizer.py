@@ -49,7 +49,7 @@ async def ten_minutes_after_deletion(server, deadline=None, retry_if=""):
         yield steps[-1]
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("kind", ["protected", "skipped"])
 async def test_node_stays_until_its_pod_is_gone_without_a_deadline(server, kind):
     """When a finalizer passes no deadline and returns the requeue, it should keep the Node until the pod is gone."""
@@ -61,7 +61,7 @@ async def test_node_stays_until_its_pod_is_gone_without_a_deadline(server, kind)
         assert server.objects(NODES) == []
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("kind", ["protected", "skipped"])
 async def test_retry_error_keeps_the_node_after_a_deadline(server, kind):
     """When a finalizer raises for a drain that has failed at its deadline, it should keep the Node until the pod is gone."""
@@ -130,6 +130,7 @@ async def test_requeue_of_evict_node_waits_for_termination(server, stops_after):
     assert (len(server.objects(NODES)), len(server.on("n0")), len(server.evicted)) == (left, left, 1)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("result", "stays"), [(None, False), (Requeue.DONE, False), (Requeue.NOW, True), (Requeue.after(1), True)]
 )

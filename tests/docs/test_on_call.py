@@ -45,7 +45,7 @@ def quoted() -> list[str]:
     return [text for text in dict.fromkeys(found) if text not in FOREIGN]
 
 
-@pytest.mark.quick_cases(16)
+@pytest.mark.quick_cases(11)
 @pytest.mark.parametrize("text", quoted())
 def test_quoted_log_lines_exist_in_the_source(text: str) -> None:
     """When docs/on-call.md quotes part of a log line, a message in the source code should contain that text."""

@@ -62,7 +62,7 @@ async def run_maintenance(server, api):
 every_async_pass = pytest.mark.parametrize("run", [run_teardown, run_maintenance])
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @every_async_pass
 async def test_hanging_node_delays_the_next_by_a_second(run, server):
     """When the evictions of three nodes hang, it should start one node per second, and evict the fourth node's pod."""
@@ -112,6 +112,7 @@ async def test_returning_pod_shows_in_the_condition(server):
     assert replacement in drained_condition(server.get(NODES, "n0"))["message"]
 
 
+@pytest.mark.long
 async def test_drainer_does_not_wait_for_the_slowest_node(server):
     """When three nodes' evictions hang under a `Drainer`, it should take the fourth through several steps meanwhile."""
     names = load("eviction: operate")

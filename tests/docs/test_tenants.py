@@ -40,7 +40,6 @@ def published(server):
     return server.get(CONFIG_MAPS, "domains", namespace="ops")["data"]["all"]
 
 
-@pytest.mark.long
 async def test_restart_keeps_the_domains_of_unsynced_namespaces(server):
     """When the operator restarts with a slow and a forbidden tenant, it should remove only what has really gone."""
     server.patch(WEBSITES, "invalid", {"spec": {"refresh": "1"}}, namespace="shop")

@@ -199,7 +199,7 @@ def guide():
         yield GuideDrain(server)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @needs_official
 @pytest.mark.parametrize("timeout", [None, 0, 600])
 def test_guide_drains_with_or_without_a_timeout(guide, timeout, caplog):

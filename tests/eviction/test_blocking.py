@@ -54,7 +54,7 @@ def test_cordon_and_uncordon_patch_the_node(server, client):
         blocking.cordon(client, "three")
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 def test_callbacks_run_in_the_calling_thread(server, evictions, client):
     """When `blocking.drain` is given `on_cordon` and `on_progress` callbacks, it should run them in the caller's
     thread. It should cordon a node only after `on_cordon` has returned.
@@ -112,7 +112,7 @@ def test_arguments_are_forwarded(client, monkeypatch):
     assert blocking.drain(client, "one", **options) == options
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 def test_ctrl_c_stops_watches_and_evictions(server, evictions, client):
     """When Ctrl-C interrupts `blocking.drain` while a PDB blocks a pod, the drain should close its watches. The pod
     should not be evicted later, even if the PDB is deleted.

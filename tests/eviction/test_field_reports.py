@@ -42,7 +42,6 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 # ---------------------------------------------------------------- a refused node
 
 
-@pytest.mark.long
 async def test_blocked_nodes_retry_every_30_seconds_without_delaying_other_nodes(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

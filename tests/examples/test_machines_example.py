@@ -31,6 +31,7 @@ def warnings(clusters):
     return " ".join(event["message"] for event in clusters.management.objects(EVENTS) if event["type"] == "Warning")
 
 
+@pytest.mark.long
 async def test_drain_resumes_as_soon_as_the_pdb_allows_it(clusters):
     """When a PDB stops blocking the drain, it should release the Machine without waiting for the next requeue."""
     clusters.workload.pod("n0")
@@ -87,6 +88,7 @@ async def test_machine_without_a_node_name_is_reported(clusters, caplog, accepts
     assert warnings(clusters) == ("names no Node to drain" if accepts_events else "")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("node", [0, False, [], "n0/"])
 async def test_invalid_node_name_keeps_the_machine(clusters, caplog, node):
     """When `spec.nodeName` is not a name, it should log an error, and not assume that no Node has joined."""
@@ -95,7 +97,6 @@ async def test_invalid_node_name_keeps_the_machine(clusters, caplog, node):
     assert ("informer.controller", "ERROR") in {(record.name, record.levelname) for record in caplog.records}
 
 
-@pytest.mark.long
 async def test_machine_stays_while_volume_attachments_are_forbidden(clusters, caplog):
     """When the operator may not list VolumeAttachments, it should keep the machine, and later wait for the volume."""
     caplog.set_level("INFO", "eviction.drain")
@@ -122,7 +123,6 @@ async def test_pod_that_arrives_during_the_check_of_the_volumes_is_noticed(clust
     assert (slow.hits, clusters.switched_off) == (2, set())
 
 
-@pytest.mark.long
 async def test_machine_stays_on_while_a_volume_detaches_late(clusters):
     """When a PDB blocks one pod for a while, and another pod's volume detaches later still, it should keep the machine
     on until then, even if the node is unreachable for a moment.
@@ -140,6 +140,7 @@ async def test_machine_stays_on_while_a_volume_detaches_late(clusters):
     assert (workload.attached, clusters.switched_off) == ({}, {"n0"})
 
 
+@pytest.mark.long
 async def test_volume_of_a_daemonset_keeps_no_machine_on(clusters):
     """When only the volume of a DaemonSet's pod is still attached, it should switch off the machine."""
     agent = clusters.workload.pod("n0", "agent", owner="DaemonSet", detaches_after=1)

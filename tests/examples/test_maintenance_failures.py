@@ -78,6 +78,7 @@ async def test_cordon_that_hangs_is_reported_too(operator):
         assert operator.gauge("oldest_failure_seconds") > 900
 
 
+@pytest.mark.long
 async def test_cordon_that_fails_once_is_retried_after_two_seconds(operator):
     """When a cordon fails once, it should retry that after two seconds."""
     operator.server.faults.add(match("patch", NODES, name="n0"), FORBIDDEN)
@@ -107,7 +108,6 @@ async def test_failing_status_write_does_not_hold_up_the_evictions(operator):
         assert operator.state("n0") == "Drained"
 
 
-@pytest.mark.long
 async def test_node_is_not_released_while_it_is_called_drained(operator):
     """When a Maintenance is deleted but a node's status cannot be written, it should keep the cordon until it can."""
     server = operator.server

@@ -175,6 +175,7 @@ async def test_node_that_timed_out_on_a_volume_is_not_read_in_every_pass(server)
         await asyncio.wait_for(task, 35)
 
 
+@pytest.mark.long
 async def test_unmanaged_pod_blocks_the_drain(server):
     """When a node has a pod without a controller, it should name the pod in the node's condition, and evict nothing."""
     server.patch(PODS, "a", {"metadata": {"ownerReferences": None}}, namespace="shop")

@@ -202,7 +202,7 @@ def test_hostile_strings_still_get_a_safe_fix_command(shell: Shell):
         assert shell("\n".join(commands)) == [meant(command) for command in commands]
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
 def test_corrupt_object_is_quarantined_alone_and_logged(poison: bytes, shell: Shell):
     """When one object in a LIST response contains corrupt bytes, only that object should be quarantined as invalid, and

@@ -95,7 +95,7 @@ def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: 
     assert found.resource_version == "5"
 
 
-@pytest.mark.quick_cases(27)
+@pytest.mark.quick_cases(10)
 @pytest.mark.parametrize("where", PLACES)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
 def test_corrupt_list_item_is_never_dropped_silently(poison: bytes, where: str):

@@ -277,6 +277,7 @@ async def test_watch_that_opens_and_breaks_does_not_count_as_live(server: FakeAp
 # ---------------------------------------------------------------------- two servers
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("package", CLIENTS)
 @pytest.mark.parametrize("watch_timeout", [10, 300])
 async def test_watch_moves_away_from_a_stale_api_server(

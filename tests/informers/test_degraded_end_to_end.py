@@ -132,7 +132,7 @@ def describe_change(change: tuple) -> str:
             return change[0]
 
 
-@pytest.mark.quick_cases(7)
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("mode", ["list", "stream"])
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)

@@ -286,7 +286,7 @@ async def test_sync_error_names_every_unsynced_informer(server: FakeApiServer, c
         assert caught.value.__cause__ is not None
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(("seconds", "shown"), [(0.25, "0.25"), (12.34, "12.3"), (999.7, "1000"), (1800, "1800")])
 async def test_time_waited_has_no_exponent(server: FakeApiServer, client, seconds, shown):
     """When `factory.wait_for_sync` times out, its error should give even a long time as a plain number."""

@@ -86,7 +86,7 @@ async def synced(wrapped: Any, **options: Any) -> AsyncIterator[SharedInformer[W
         yield informer
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize("failure", ["503", "refused connection", "cut response"])
 async def test_failed_relist_keeps_no_old_objects(failure: str, initial_list: str) -> None:
@@ -147,6 +147,7 @@ async def test_list_without_a_version_keeps_no_old_objects() -> None:
         assert await census.uncached_after_update(informer, fake.cluster) == 0
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("wrap", [Wrapper, lambda wrapped: wrapped], ids=["in a user's wrapper", "directly"])
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_list_over_max_bad_keeps_no_old_objects(initial_list: str, wrap: Any) -> None:

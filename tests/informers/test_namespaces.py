@@ -449,7 +449,7 @@ class GatedSource:
         return page
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("turns", range(5))
 async def test_cancelled_add_namespace_leaves_no_objects(server: FakeApiServer, turns: int) -> None:
     """When `informer.add_namespace()` is cancelled just as the new namespace's initial LIST returns, the informer

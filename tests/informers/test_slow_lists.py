@@ -525,6 +525,7 @@ async def test_page_size_limits_the_first_list_and_relists(server, count):
     assert limits(server) == [100, 100]
 
 
+@pytest.mark.long
 async def test_page_size_keeps_a_first_list_from_the_watch_cache(server):
     """When `page_size` is combined with `consistent_first_list=False`, only the first list should ask for version 0,
     also if it is repeated because of `max_bad`.

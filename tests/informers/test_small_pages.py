@@ -105,6 +105,7 @@ async def test_oversized_list_without_a_limit_keeps_the_usual_size(page_size):
     assert await limit_after(*[*expiry, *expiry, OVERSIZED] * 4, page_size=page_size) == page_size
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("probe", "expected"),
     [
@@ -146,7 +147,7 @@ async def test_pages_before_an_expiry_count_towards_a_list_without_a_limit():
     assert await limit_after(*EXPIRY, OUTAGE, *EXPIRY, OUTAGE) is None
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", range(60))
 async def test_list_completes_on_a_steady_link_after_any_history(seed):
     """When any slow, broken, rejected and expired pages are followed by a steady link with up to 15 s of latency, on which

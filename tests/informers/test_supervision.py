@@ -117,6 +117,7 @@ CRASH_POINTS: dict[str, tuple[str, Callable[..., Any], Callable[[Harness], objec
 }
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("part", CRASH_POINTS)
 async def test_crash_of_any_component_stops_the_informer(part: str):
     """When any internal component of the informer crashes, `async with informer` should raise that exception.

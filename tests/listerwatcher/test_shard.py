@@ -31,6 +31,7 @@ def test_uid_hash_is_fnv_1a(uid: str, value: int) -> None:
     assert hash_uid(uid) == value
 
 
+@pytest.mark.long
 @given(st.text(), st.integers(1, 50))
 def test_each_object_has_one_shard(uid: str, total: int) -> None:
     """When objects are divided into shards by a hash of their UID, each UID should belong to exactly one shard. The

@@ -267,7 +267,7 @@ def test_reprs_and_errors_omit_the_content():
     assert not outlet.leaks
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "said",
     [

@@ -249,7 +249,7 @@ async def event_and_log(server, api, reading, outlet):
     return event["message"], entry
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("name", CASES)
 async def test_password_in_an_invalid_object_is_never_quoted(name):
     """When an invalid object has a password, the log should name the fault, but nothing should quote the password."""
@@ -266,7 +266,7 @@ async def test_password_in_an_invalid_object_is_never_quoted(name):
     assert leaks(outlet) == []
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("output", ["table", "json"])
 @pytest.mark.parametrize("name", ["oneOf", "SecretStr", "URL in pydantic"])
 async def test_command_does_not_print_the_password(name, output, tmp_path, capsys):
@@ -375,7 +375,7 @@ def test_no_part_of_a_password_is_shown(template):
         assert PASSWORD not in repr(Problem((text,), json.dumps(text), reason))
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "unit",
     [

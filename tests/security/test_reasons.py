@@ -40,7 +40,7 @@ def encoded(text):
     return base64.b64encode(text.encode()).decode()
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize("field", ["it", "port"], ids=["own value", "sibling"])
 @pytest.mark.parametrize(
     ("value", "reason", "masked"),
@@ -83,7 +83,6 @@ def test_repeated_string_or_part_is_masked(field, value, reason, masked):
     assert shown(reason, {"it": value}, field=field).replace("https://", "") == masked
 
 
-@pytest.mark.quick_cases(11)
 @pytest.mark.parametrize("name", ["admin", "Größe"])
 @pytest.mark.parametrize("spell", [str, repr, quote_plus])
 @pytest.mark.parametrize("login", ["{} hunter", "hunter {}", "host=db user={} with hunter and {} again"])
@@ -318,7 +317,7 @@ def test_credentials_from_outside_the_object_are_masked(reason, masked):
     assert shown(reason, {}) == masked
 
 
-@pytest.mark.quick_cases(20)
+@pytest.mark.quick_cases(23)
 @pytest.mark.parametrize(
     "other",
     [
@@ -433,7 +432,7 @@ def test_librarys_reason_quotes_nothing(check):
     assert one == other
 
 
-@pytest.mark.quick_cases(15)
+@pytest.mark.quick_cases(16)
 @pytest.mark.parametrize("place", ["status", "annotation"])
 @pytest.mark.parametrize(
     "copy",

@@ -98,7 +98,7 @@ def test_name_in_an_environment_variable_is_hidden_in_its_own_reason():
     assert line.startswith("spec.env[0].value is *** (9 characters): '***' must come from a Secret")
 
 
-@pytest.mark.quick_cases(10)
+@pytest.mark.quick_cases(11)
 @each_library
 @pytest.mark.parametrize(
     "hint",

@@ -112,7 +112,7 @@ async def test_proxy_password_is_not_in_errors(url: str) -> None:
     assert leaks(caught.value) == []
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(4)
 @needs_official
 @pytest.mark.parametrize("url", ["down", "401", "no HTTP"], indirect=True)
 @pytest.mark.parametrize("scheme", ["http", "https"])

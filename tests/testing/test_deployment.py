@@ -25,6 +25,7 @@ async def never_runs(manager: Manager) -> None:
         await asyncio.Event().wait()
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("program", [returns, never_runs])
 async def test_start_times_out_if_the_operator_never_runs_its_manager(
     program: object, monkeypatch: pytest.MonkeyPatch

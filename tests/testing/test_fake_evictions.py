@@ -51,6 +51,7 @@ CASES: dict[str, tuple[list[dict[str, Any]], dict[str, Any], int]] = {
 }  # fmt: skip
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(("budgets", "status", "code"), CASES.values(), ids=CASES)
 async def test_eviction_is_checked_against_pdbs(
     server: FakeApiServer, http: Http, evictions: FakeEvictions, budgets: list[Any], status: Any, code: int

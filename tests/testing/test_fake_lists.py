@@ -273,6 +273,7 @@ async def test_invalid_list_options_are_rejected(http: Http, query: dict[str, st
     assert body["reason"] == {400: "BadRequest", 422: "Invalid"}[status]
 
 
+@pytest.mark.quick_cases(5)
 @pytest.mark.parametrize(
     ("kind", "selector", "message"),
     [

@@ -131,6 +131,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(JSON, JSON)
 def test_status_of_any_shape_does_not_raise(spec, status) -> None:
     """When an object's `spec` and `status` contain arbitrary JSON, `summarize` should still produce a printable

@@ -179,6 +179,7 @@ async def test_exception_of_the_condition_propagates_unchanged(error) -> None:
     assert raised.value is error
 
 
+@pytest.mark.long
 async def test_wait_for_decodes_into_the_given_class_or_names_the_invalid_field() -> None:
     """When `wait_for` is given a class such as `model=V1Job`, it should return the object as an instance of that class.
     If decoding fails, it should raise an error that names the invalid field.
@@ -209,7 +210,7 @@ async def test_malformed_object_is_not_reported_as_deleted() -> None:
             await wait_for_deletion(api, JOBS, "bad", namespace="shop", timeout=600)
 
 
-@pytest.mark.quick_cases(8)
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("moment", ["before a single look", "before the wait", "while watching", "while polling"])
 @pytest.mark.parametrize(
     ("raw", "error", "message"),
@@ -273,6 +274,7 @@ async def test_cancellation_leaks_no_watch_or_task() -> None:
         assert asyncio.all_tasks() == before
 
 
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize(
     ("wrong", "error", "text"),
     [

@@ -100,7 +100,7 @@ def errors_in(text: str) -> list[Clues]:
     return Log.read(io.BytesIO(text.encode())).errors
 
 
-@pytest.mark.quick_cases(14)
+@pytest.mark.quick_cases(12)
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
 def test_decode_error_is_parsed_the_same_in_every_log_format(text: str, clues: Clues) -> None:
     """When a controller logs the same decode error as plain text, klog, logfmt or JSON, parsing each log should give
@@ -117,7 +117,7 @@ def test_every_pattern_has_an_example() -> None:
     assert left == []
 
 
-@pytest.mark.quick_cases(17)
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize(("text", "clues"), ERRORS, ids=range(len(ERRORS)))
 def test_wrapped_or_truncated_log_line_is_not_misread(text: str, clues: Clues) -> None:
     """When the library parses a decode error from a controller's log, line wrapping should not change which invalid
@@ -147,7 +147,7 @@ def test_repeated_errors_are_reported_once() -> None:
     assert errors_in(f"{first}\n{second}\n") == errors_in(log)
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_encoding_line_endings_and_colours_are_ignored(encoding: str, end: str) -> None:

@@ -115,7 +115,6 @@ def plain(line: str) -> str:
     return line.replace("\x1b[96m", "").replace("\x1b[36m", "").replace("\x1b[0m", "")
 
 
-@pytest.mark.long
 def test_decode_error_is_parsed_the_same_in_a_noisy_line_wrapped_log() -> None:
     """When a user pastes a controller's decode error with log prefixes, terminal line wrapping and unrelated lines
     around it, parsing that text should give the same result as parsing the error alone.
@@ -124,6 +123,7 @@ def test_decode_error_is_parsed_the_same_in_a_noisy_line_wrapped_log() -> None:
     assert not changed, f"{len(changed)} of {EXAMPLES}, such as:\n{min(changed, key=len)}"
 
 
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize("prefix", PREFIXES)
 @pytest.mark.parametrize("width", [70, 1000])
 def test_each_error_is_attributed_to_the_kind_on_its_own_line(prefix: str, width: int) -> None:
@@ -150,6 +150,7 @@ def test_decode_error_is_attributed_to_the_kind_named_just_before_it() -> None:
     assert clues.kind == "Shop"
 
 
+@pytest.mark.quick_cases(11)
 @pytest.mark.parametrize("escaped", [r"\ud83d\ude00", r"\U0001f600", r"\u{1f600}", r"\xf0\x9f\x98\x80", "\U0001f600"])
 @pytest.mark.parametrize("form", FORMS)
 def test_escaped_emoji_is_decoded(escaped: str, form: str) -> None:

@@ -47,7 +47,7 @@ BLOCKING = {
 }
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize("kind", BLOCKING)
 @pytest.mark.parametrize(
     ("call", "advice"),

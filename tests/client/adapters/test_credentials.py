@@ -168,7 +168,7 @@ async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, ser
             assert api.configuration.api_key["BearerToken"] == f"Bearer {after}", users
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("content", ["", "[]", "contexts: 5", "contexts: [{}]", "a: [", "\xff"])
 async def test_malformed_kubeconfig_does_not_mask_the_401(
     client: str, server: FakeApiServer, home: Home, content: str

@@ -285,6 +285,7 @@ def home(authority, monkeypatch, path):
         monkeypatch.setenv(variable, str(authority.directory))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("ca_file", ["~/ca.crt", Path("~/ca.crt")], ids=["str", "Path"])
 async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
@@ -296,7 +297,7 @@ async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
         assert (await ask_official(client), await ask_borrowed(client)) == (True, True)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("setting", ["cert_file", "key_file"])
 async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, authority, setting):
@@ -314,6 +315,7 @@ async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, auth
         assert await ask_official(official_client(front.url, **files))
 
 
+@pytest.mark.long
 async def test_replaced_ca_file_is_reloaded(server, path, authority, caplog):
     """When this library uses the settings of an official `kubernetes` ApiClient and the CA file is deleted, it should
     keep trusting the old CA until a new file appears, and then trust the new CA.

@@ -150,6 +150,7 @@ async def test_unquoted_scalars_are_read_verbatim(tmp_path: Path, word: str) -> 
         assert api.configuration.verify_ssl
 
 
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize(
     "damage", ["base64", "manifest", "list", "false", "directory", "message", "status", "empty field", "untyped"]
 )

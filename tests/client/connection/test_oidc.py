@@ -105,7 +105,7 @@ async def test_storing_tokens_preserves_the_rest_of_the_file(
     assert path.read_bytes() == content(new)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("indent", "by"), [(None, "Zoë"), ("\t", "🙂")])
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
 async def test_saving_renewed_tokens_keeps_a_kubeconfig_in_json_format(

@@ -75,7 +75,7 @@ async def test_batched_events_arrive_within_20_ms_despite_processing_time() -> N
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 @pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
 async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:

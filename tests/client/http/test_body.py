@@ -271,7 +271,7 @@ async def answer(
     await asyncio.sleep(0.01)
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("count", [0, 400, 5_000])
 @pytest.mark.parametrize("end", ["plain", "TLS", "abrupt"])
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])

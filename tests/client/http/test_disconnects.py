@@ -75,7 +75,7 @@ READERS: dict[str, Callable[[Any], Any]] = {
 }
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("status", [200, 500])
 @pytest.mark.parametrize("end", ["closed client", "malformed chunk"])
 @pytest.mark.parametrize("reader", READERS)
@@ -104,7 +104,7 @@ async def test_closed_client_fails_the_read_of_a_body_with_a_length() -> None:
             await asyncio.wait_for(reading, 3)
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(3)
 @pytest.mark.usefixtures("_any_parser")
 @pytest.mark.parametrize("status", [200, 500])
 @pytest.mark.parametrize("reader", ["watch", "list", "write"])

@@ -65,7 +65,7 @@ def leaks(error):
     return found
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("package", CLIENTS)
 @pytest.mark.parametrize("reader", ["list", "watch", "write"])
 @pytest.mark.parametrize("damage", DAMAGED)
@@ -111,7 +111,7 @@ async def test_proxys_own_status_is_still_shown(status):
                 await ApiListerWatcher(api, CONFIG_MAPS).list(ListOptions())
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("package", CLIENTS)
 @pytest.mark.parametrize("damage", DAMAGED)
 async def test_malformed_response_to_an_eviction_is_a_transient_refusal(damage, package):

@@ -132,7 +132,6 @@ def test_missing_permission_names_the_whole_user(target):
     assert error.message == f"PATCH: {message}"
 
 
-@pytest.mark.long
 def test_large_request_keeps_a_short_explanation():
     """When a request has 50,000 strings and the message is short, only the repeated string should be masked."""
     sent = {"data": {f"key-{number}": f"a=b,{number}." for number in range(50_000)}}

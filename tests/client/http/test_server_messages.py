@@ -138,7 +138,7 @@ def test_warning_follows_the_same_rule(caplog):
     assert caplog.messages[0].endswith("spec.url: Invalid value: *** (36 characters): deprecated")
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "unit",
     [

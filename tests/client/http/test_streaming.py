@@ -172,7 +172,7 @@ def sensitive_error(field, message):
     return api_errors.status_error(WHAT, 422, json.dumps(STATUS | status).encode(), {}, sensitive=True)
 
 
-@pytest.mark.quick_cases(19)
+@pytest.mark.quick_cases(15)
 @pytest.mark.parametrize("field", ["token", "data.a b", "data[a]", "spec.type", "spec.metadata.name", "keys[1]"])
 @pytest.mark.parametrize(
     "message",

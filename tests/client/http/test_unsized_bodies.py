@@ -64,7 +64,7 @@ async def serving(tls, respond):
         await asyncio.sleep(60)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("reader", ["list", "write"])
 async def test_body_that_ends_with_its_connection_is_read(reader, tls, kubeconfig, send):
     """When the response to a list or a write ends with its TLS connection, the client should read all of it."""
@@ -76,6 +76,7 @@ async def test_body_that_ends_with_its_connection_is_read(reader, tls, kubeconfi
             assert await request(api, "POST", "/", body={}, timeout=30) == LIST
 
 
+@pytest.mark.quick_cases(1)
 async def test_new_refresh_token_is_stored_if_the_issuers_body_ends_with_its_connection(
     authority, tls, kubeconfig, send
 ):

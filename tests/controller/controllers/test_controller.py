@@ -658,6 +658,7 @@ async def test_errors_in_an_update_filter_or_a_watch_mapping_are_logged(
     assert "the function `changed` failed for websites.v1.example.test shop/a" in caplog.text
 
 
+@pytest.mark.long
 async def test_synchronous_reconcile_function_is_reported_and_not_retried(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -795,6 +796,7 @@ async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: 
     assert gone == ["shop/a"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("lost", [False, True])
 async def test_cleanup_is_repeated_only_if_the_delete_event_is_lost(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool
@@ -895,6 +897,7 @@ async def test_resync_triggers_a_reconcile_despite_the_update_filter(server: Fak
     assert len(runs) == 4
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "scope", [{"label_selector": "a=b"}, {"field_selector": "metadata.name=x"}, {"namespace": ["x", "y"]}]
 )
@@ -960,6 +963,7 @@ async def test_reconciles_continue_if_a_namespace_is_unwatched_right_after_a_wri
         assert runs == ["shop/a", "shop/b"]
 
 
+@pytest.mark.long
 async def test_changes_during_an_outage_are_reconciled_afterwards(server: FakeApiServer) -> None:
     """When objects change during a ten-minute API server outage, the controller should catch up within 90 s of the
     server's return.

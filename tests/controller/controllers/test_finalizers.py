@@ -53,6 +53,7 @@ async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadat
     assert (len(cleanups), server.objects(resource)[0]["metadata"]["finalizers"]) == (2, ["example.test/other"])
 
 
+@pytest.mark.quick_cases(1)
 async def test_cleanup_sees_the_last_spec(server):
     """When a terminating object's spec changes while a finalizer's cleanup function runs, the controller should repeat
     the cleanup with the new spec, and remove the finalizer once the spec stops changing.
@@ -73,6 +74,7 @@ async def test_cleanup_sees_the_last_spec(server):
     assert (sizes, len(server.objects(WEBSITES))) == ([0, 1, 2, 3], 0)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("remover", "expected"), [("the reconcile", []), ("another client", [NAME])])
 async def test_finalizer_is_restored_only_if_another_client_removed_it(server, remover, expected):
     """When another client removes the controller's finalizer during a reconcile, the controller should restore the

@@ -167,6 +167,7 @@ async def test_missing_crd_blocks_reconciles_unless_optional(
         assert seen == [not optional]
 
 
+@pytest.mark.long
 async def test_new_leader_does_not_wait_for_a_forbidden_namespace(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -66,7 +66,7 @@ def of_pydantic():
 each_library = pytest.mark.parametrize("model", [of_attrs, of_dataclasses, of_msgspec, of_pydantic])
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_informer_serves_what_fits_and_quarantines_the_rest(server, model):
     """When one object fits the class and others do not, it should serve an instance and name the others' fields."""
@@ -87,7 +87,7 @@ async def test_informer_serves_what_fits_and_quarantines_the_rest(server, model)
             assert [problem.path for problem in raised.value.entry.problems] == [("spec", field)]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_part_is_written_with_the_keys_that_it_was_read_from(server, model):
     """When a part that was read is written, it should have the keys that it was read from, and Go's formats."""

@@ -303,7 +303,7 @@ async def test_invalid_secret_is_logged_without_its_values(
     assert "c2Vj" not in caplog.text
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 @pytest.mark.parametrize("typed", [True, False], ids=["its own model", "that of another informer"])
 async def test_typed_spec_is_written_with_its_original_json_keys(

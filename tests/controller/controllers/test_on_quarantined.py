@@ -111,7 +111,7 @@ async def test_condition_follows_a_mistake_and_its_repair(server, changed):
         assert (ready(server)["status"], ready(server)["observedGeneration"]) == ("True", 3)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("outlet", ["log", "Event"])
 @pytest.mark.parametrize("then", ["nothing", "edit", "recreation"])
 async def test_fix_command_outlasts_the_status_write(server, caplog, outlet, then):
@@ -164,6 +164,7 @@ async def test_stored_summary_does_not_change_the_next_one(server, library):
     assert (ready(server)["message"], operator.count("report")) == (entry.safe_summary, 1)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("part", ["status", "spec"])
 async def test_own_write_causes_no_further_call(server, part):
     """When the function writes a new value each time, even one that changes the generation, it should be called once."""
@@ -384,6 +385,7 @@ async def test_alternating_with_a_failing_reconcile_backs_off(server, error):
     assert 10 < len(writes(server)) < 40
 
 
+@pytest.mark.long
 async def test_failing_function_that_changes_the_problems_backs_off(server):
     """When the function writes another invalid value and then fails, it should not be called before its backoff ends."""
 
@@ -422,6 +424,7 @@ async def test_owner_who_keeps_making_mistakes_is_no_fight(server, caplog):
     assert "keeps repeating" not in caplog.text
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("conditions", ["Ready", ["Ready"], {"type": "Ready"}, [None], 1])
 async def test_malformed_conditions_are_not_overwritten(server, conditions, caplog):
     """When `status.conditions` is not a list of objects, it should fail with a ValueError that names the field."""

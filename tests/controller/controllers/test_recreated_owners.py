@@ -16,7 +16,7 @@ WITHOUT_KIND = Resource.parse("websites.v1.example.test")
 MISSPELLED = Resource("example.test", "v1", "websites", kind="Websites")
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("resource", "options", "kind", "counts"),
     [

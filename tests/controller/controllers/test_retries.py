@@ -128,6 +128,7 @@ async def test_failure_count_resets_when_an_object_is_recreated_or_terminating(s
     assert failures[8:12] == [8, 0, 1, 2]
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("kind", ["controller", "singleton", "task"])
 async def test_first_unexpected_exception_has_a_traceback(server, caplog, kind):
     """When a reconcile or background task keeps failing, only its first unexpected exception should be logged with a

@@ -77,6 +77,7 @@ async def test_other_cluster_and_custom_source_delay_nothing(server, caplog):
     assert (calls, caplog.messages) == (["shop/a"], [])
 
 
+@pytest.mark.long
 async def test_manager_is_not_ready_while_it_waits_for_another_factorys_informer(server):
     """When a controller waits for a failing informer of another factory, the manager should not be ready."""
     server.faults.add(match(resource=CONFIG_MAPS), faults.status_answer(403, "Forbidden", "no"), times=None)

@@ -100,6 +100,7 @@ async def test_object_outside_the_selector_is_watched_only_until_it_is_finalized
         assert (calls, server.objects(WEBSITES), server.open_watches(WEBSITES)) == (["a/plain", "a/w"], [], 1)
 
 
+@pytest.mark.long
 async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServer) -> None:
     """When a controller is configured to finalize objects even outside its label selector, it should also finalize
     those that were already terminating before it started.

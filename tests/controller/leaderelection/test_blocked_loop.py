@@ -79,6 +79,7 @@ def block(blocked):
     return block
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("role", ["check", "decode", "index", "handler"])
 async def test_blocking_callback_is_named(blocked, block, role):
     """When a plain function of the program blocks an informer, it should be named, and not its decorator or driver.

@@ -286,7 +286,7 @@ async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, 
     await server.wait_until(lambda: server.open_connections == 0, timeout=10)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_response_just_before_the_deadline_renews_the_lease(
     server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -328,7 +328,7 @@ async def test_rejected_renewals_cause_few_requests_and_log_lines(
     assert caplog.text.count("could not renew") == 2
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiServer, api: Any) -> None:
     """When the last successful Lease renewal had a slow response, the leader should step down 10 s (the renew deadline)
     after it sent that request, and not 10 s after the response.
@@ -343,7 +343,7 @@ async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiSer
         assert leader.until == pytest.approx(server.requests[renewed].time + 10, abs=0.01)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_standby_counts_the_duration_from_the_response(server: FakeApiServer, api: Any) -> None:
     """When a standby's first GET of another replica's Lease takes 4 s, the standby should wait a full lease duration
     from the response, and not from the request, before it takes over.
@@ -372,7 +372,7 @@ async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> 
         assert lease(server)["holderIdentity"] == leader.elector.identity
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("steps", range(6))
 async def test_opting_out_of_lease_release_survives_a_double_cancellation(
     server: FakeApiServer, api: Any, steps: int
@@ -548,7 +548,7 @@ async def test_lease_is_released_despite_a_late_renewal() -> None:
     assert server.lease["spec"]["holderIdentity"] == ""
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "trouble",
     [
@@ -635,6 +635,7 @@ async def test_cancelled_leader_reports_a_release_that_times_out(server, api, ca
     await server.wait_until(lambda: server.open_connections == 0)
 
 
+@pytest.mark.quick_cases(1)
 async def test_traceback_of_a_lost_lease_omits_the_cancellation(server: FakeApiServer, api: Any) -> None:
     """When the leader loses its Lease, `async with elector.lead()` should raise NotLeaderError with no chained
     exception. The CancelledError that interrupts the leader's work is an internal detail.

@@ -52,7 +52,7 @@ async def start_and_fail(server, api, source, *, elect):
     return manager, fatal
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("elect", [False, True])
 @pytest.mark.parametrize("source", SOURCES)
 async def test_base_exception_is_fatal(server, caplog, source, elect):

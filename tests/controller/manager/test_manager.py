@@ -29,7 +29,6 @@ def election(**options: Any) -> dict[str, Any]:
     return {"leader_election": True} | options
 
 
-@pytest.mark.long
 async def test_only_the_leader_reconciles_until_the_standby_takes_over(server: FakeApiServer) -> None:
     """When two replicas use leader election, only the leader should reconcile, and the standby should take over within
     five seconds after the leader stops.
@@ -462,6 +461,7 @@ async def test_custom_elector_chooses_the_lease(server: FakeApiServer) -> None:
             assert [lease["metadata"]["name"] for lease in server.objects(LEASES)] == ["shared-lease"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("elected", [True, False])
 async def test_unsynced_manager_takes_no_lease_and_stops_at_once(server: FakeApiServer, elected: bool) -> None:
     """When a controller manager's informer cache cannot sync, the manager should not acquire the leader election Lease,
@@ -501,6 +501,7 @@ async def test_stop_is_safe_at_any_time(server: FakeApiServer) -> None:
     assert server.objects(LEASES)[0]["spec"]["holderIdentity"] == "other"
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("elects", [False, True])
 async def test_run_after_start_only_waits_for_the_shutdown(server: FakeApiServer, elects: bool) -> None:
     """When `Manager.run` is called after `Manager.start`, it should only wait for the shutdown, and not start

@@ -71,7 +71,7 @@ async def test_long_backoff_does_not_delay_a_deadline(server, kind, seconds, cal
     assert polling == calls
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("through", ["PassResults", "evict_node", "Drainer.step"])
 async def test_blocked_drain_times_out_on_time(through):
     """When a PDB blocks a drain that a singleton with a long backoff runs, it should notice the timeout on time."""
@@ -205,7 +205,7 @@ async def pass_over(deadlines: list[Deadline], rng: random.Random, floor: float 
     return soonest(*map(Deadline.clamp, deadlines, wanted, strict=True)) if floor is None else results.requeue
 
 
-@pytest.mark.quick_cases(11)
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize("seed", range(100))
 async def test_any_backoff_notices_every_deadline_without_a_hot_loop(seed):
     """When backoffs, deadlines, floors and slow passes are combined, it should start a pass within 0.2 s of each deadline

@@ -41,7 +41,7 @@ class Busy:
         return Deadline.since(now(), seconds, now=now(), clock=self.clock)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("deleted_at", [None, 5.5], ids=["before the start", "while it is waiting"])
 async def test_only_the_first_cleanup_goes_first(server, deleted_at):
     """When an object is being deleted, its first cleanup should go before the waiting keys, but not the retry."""
@@ -82,6 +82,7 @@ async def test_only_the_first_reconcile_after_a_deadline_goes_first(server, dela
     assert later - at_deadline >= 39
 
 
+@pytest.mark.long
 async def test_deadline_that_passes_during_a_reconcile_goes_first(server):
     """When a deadline passes while its reconcile is running, the next reconcile should go first."""
 

@@ -384,7 +384,7 @@ async def test_queue_keeps_no_reference_to_a_successfully_processed_key() -> Non
     assert dead() is None
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 async def test_cancelled_delays_take_no_memory() -> None:
     """When a key is requeued with a delay and then processed early 10,000 times, the cancelled delays should not
     accumulate in the `WorkQueue`.

@@ -58,7 +58,7 @@ async def test_clock_may_tick_while_the_timer_is_set(delay):
     assert list(await hand_out(queue, 2)) == ["a", "b"]
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.every_host
 async def test_many_delayed_keys_need_few_timers():
     """When 1,000 keys are due within 0.2 s, it should set fewer than three timers for each on every real loop."""

@@ -39,7 +39,7 @@ async def seconds_waited(server, resource, write, **options):
     return round(starts[1] - starts[0])
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
@@ -88,6 +88,7 @@ async def test_next_reconcile_waits_for_a_deletion_in_a_cache_without_metadata(s
     assert await seconds_waited(server, CONFIG_MAPS, delete, decode=lambda obj: obj.name) == LAG
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("options", "expected"),
     [

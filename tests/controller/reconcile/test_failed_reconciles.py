@@ -8,6 +8,7 @@ from tests.controller.managing import Calls
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, owning, website
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failure", ["exception", "timeout"])
 async def test_failed_reconcile_starts_no_further_write(server, failure):
     """When a reconcile fails while one of its tasks is still creating five objects, that task's next write should raise."""

@@ -102,6 +102,7 @@ async def test_get_returns_an_instance_of_the_model(server, model):
     assert (type(found), found.metadata.name, found.data) == (model, "c", {"a": "b"})
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     "answer",
     [
@@ -135,7 +136,7 @@ async def test_invalid_object_raises_quarantined_error(server):
     assert "kubectl patch" in caught.value.entry.fix_commands()[0]
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("resource", [SECRETS, VAULTS], ids=str)
 @pytest.mark.parametrize("model", [Numbers, PydanticNumbers, Validated, "corrupt", "error page"], ids=str)
 async def test_errors_contain_no_sensitive_values(server, caplog, resource, model):
@@ -170,6 +171,7 @@ async def test_errors_contain_no_sensitive_values(server, caplog, resource, mode
     assert encoded not in shown
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("resource", "name", "options", "error", "message"),
     [

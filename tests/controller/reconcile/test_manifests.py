@@ -107,6 +107,7 @@ async def test_removed_kind_is_forgotten_within_five_minutes(server):
         assert "install the kind's CRD first" in str(await step(gadgets_or_error))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("write", ["apply", "create", "get_or_create"])
 async def test_kind_is_usable_in_the_reconcile_that_writes_its_crd(server, write):
     """When `Context.resource_for` fails for an unknown kind and the reconcile then installs the CRD, the same reconcile
@@ -214,7 +215,7 @@ async def test_resource_that_supports_get_is_preferred_if_two_share_a_kind(serve
         assert await step(gadgets_or_error) == GADGETS
 
 
-@pytest.mark.quick_cases(10)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("manifest", "error", "message"),
     [

@@ -82,7 +82,7 @@ def test_404_error_created_in_code_counts_as_a_deleted_object() -> None:
     assert not is_gone(not_served("the server has no widgets"))
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("case", NOT_ABOUT_THE_OBJECT)
 async def test_a_finalizer_retries_its_delete(server: FakeApiServer, case: str) -> None:
     """When a finalizer's cleanup function tries to delete a ConfigMap and gets a 404 from a proxy, the controller

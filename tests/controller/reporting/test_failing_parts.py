@@ -280,7 +280,6 @@ async def test_task_that_outlives_its_reconcile_does_not_count(operator, caplog)
         assert (gauges(), len(warnings(caplog))) == ((0, 0), 3)
 
 
-@pytest.mark.long
 async def test_exceptions_and_old_parts_are_not_kept(server, caplog):
     """When many parts have failed, it should keep none of their exceptions, and drop each part once it is quiet."""
     caplog.set_level(logging.ERROR, "eviction.drain")
@@ -325,7 +324,7 @@ def fail_elsewhere(error):
         raise error
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "failures",
     [

@@ -32,7 +32,7 @@ def site(server):
     return server.create(WEBSITES, website() | {"status": {"members": {"a": {"x": 1, "y": 1}, "b": {}}, "other": 1}})
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 async def test_replace_removes_concurrently_added_fields(server):
     """When another client adds a key to a status map before each attempt of `patch_status(replace=True)`, the map
     should still end up with only the caller's keys.
@@ -103,7 +103,7 @@ async def test_patch_of_a_recreated_object_raises_409(server):
         await once(server, act)
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("parts", "named", "level", "runs"),
     [
@@ -191,7 +191,7 @@ async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
     assert max(failures) == (seconds > 30)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("elect", [False, True])
 async def test_lost_lease_of_another_elector_is_logged(server, caplog, elect):
     """When a reconcile or a task raises NotLeaderError while its manager is the leader, it should be logged as an error."""

@@ -48,7 +48,7 @@ async def test_event_gives_the_reason_of_a_check(server):
     assert "1d" not in message
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("hint", [Duration, Duration | None])
 async def test_event_gives_the_reason_of_a_model(server, library, hint):
@@ -81,7 +81,7 @@ def own_check(reason, **options):
     return lambda _obj: [Problem(("spec", "ttl"), '"3weeks"', reason, "a time", **options)]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("check", "summary"),
     [

@@ -66,7 +66,7 @@ def recreate(server, **metadata):
 # ---------------------------------------------------------------------- what each kind of cache costs
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("cache", "again", "changed", "restarted"),
     [
@@ -88,6 +88,7 @@ async def test_repeated_apply_is_skipped_only_if_the_cache_shows_it_is_a_noop(se
     assert sent == ["apply!", again, changed, restarted]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("cache", "in_the_same_reconcile", "later", "restarted"),
     [

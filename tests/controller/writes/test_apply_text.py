@@ -25,6 +25,7 @@ async def sent_body(server, verb, data):
     return body
 
 
+@pytest.mark.quick_cases(2)
 @on_both_verbs
 @pytest.mark.parametrize(
     ("data", "expected"),

@@ -68,6 +68,7 @@ STARVED = {
 }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("write", STARVED)
 async def test_timeout_names_the_conflicts(server, write):
     """When every attempt of a write meets a conflict, it should keep its precondition, and end in a timeout that says

@@ -79,7 +79,7 @@ def deleting_claim(**options):
     return deleting(CLAIMS, "data-db-1", **options)
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("foreign", [None, False])
 @pytest.mark.parametrize("manager", [KUBERNETES, "k3s", "kubelite"])
 @pytest.mark.parametrize("options", [{}, {"managed_fields": False}, {"metadata_only": True}, {"label_selector": "a"}])
@@ -147,6 +147,7 @@ async def test_person_decides_about_a_claim(server, value, claims, websites, for
 # ---------------------------------------------------------------------- objects that a cleanup leaves
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("namespace", "subject"), [("shop", "configmaps.v1 c"), ("bank", "one of the configmaps.v1")])
 async def test_finalizer_warns_once_about_an_object_that_it_leaves(server, caplog, namespace, subject):
     """When a finalizer leaves an object several times, it should warn once, and name no other namespace in the Event."""
@@ -180,6 +181,7 @@ async def test_warnings_of_the_program_do_not_suppress_the_event(server):
     assert sorted(event["reason"] for event in server.objects(EVENTS)) == ["ApplyFailed", "NotDeleted"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("case", ["ordinary reconcile", "terminating", "kept by a person"])
 async def test_object_that_cannot_leak_causes_no_warning(server, caplog, case):
     """When another reconcile follows, or the object is terminating or kept on purpose, it should not warn."""
@@ -213,7 +215,7 @@ def unmarked(server):
     server.create(CONFIG_MAPS, config_map(namespace="shop", managedFields=entries))
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.usefixtures("unmarked")
 @pytest.mark.parametrize("moment", ["before the read", "before the request"])
@@ -286,6 +288,7 @@ async def test_other_conflict_is_not_retried(server, cause):
     assert sum(request.verb == "delete" for request in server.requests) == 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=["child", "unowned", "shared"])
 async def test_child_or_marked_object_is_deleted_while_it_changes(server, options):
     """When a cached object stays ours whatever a user adds, a child should need no read, and any other object one."""
@@ -312,7 +315,7 @@ async def test_created_object_stays_ours_after_its_reconcile_has_labelled_it(ser
 # ---------------------------------------------------------------------- get_or_create without an owner
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("namespace", ["shop", "bank"])
 @pytest.mark.parametrize("content", [{}, {"data": {"a": "b"}}], ids=["only a name", "data"])

@@ -20,7 +20,7 @@ from tests.test_growth import Lines, cost
 WITH_A_MODEL = [jobs.edit_of_similar_items, jobs.status_of_similar_items, jobs.apply_of_similar_items]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("job", WITH_A_MODEL)
 async def test_items_changed_in_place_are_not_compared_with_each_other(job, library):

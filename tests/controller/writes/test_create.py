@@ -248,7 +248,7 @@ async def _discard(call):
 LOST = {"500": BROKEN, "reset": faults.Script(End.RESET), "timeout": faults.Script(End.STALL)}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("answer", LOST.values(), ids=LOST)
 @pytest.mark.parametrize(("cache", "read"), [("cached", "list"), ("no cache", "get")])
 async def test_retry_returns_the_object_that_a_failed_create_stored(server, answer, cache, read):

@@ -71,6 +71,7 @@ async def test_object_is_collected_after_a_restart(server, collector, caplog, ma
     assert (server.objects(WEBSITES), server.objects(CONFIG_MAPS), warnings(caplog)) == ([], [], [])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("maker", ["apply", "get_or_create"])
 async def test_unowned_apply_keeps_the_object_after_all(server, collector, maker):
     """When the finalizer later applies its object with `owned=False`, the object should outlive the owner."""
@@ -94,6 +95,7 @@ async def test_finalizer_can_still_write_its_own_object(server, caplog):
     assert (server.objects(WEBSITES)[0]["metadata"]["finalizers"], warnings(caplog)) == (["foregroundDeletion"], [])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("victim", ["a user's", "an older one of the operator", "not JSON"])
 async def test_edited_annotation_gets_no_other_object_deleted(server, collector, victim):
     """When a user edits the list in the annotation, no object that the finalizer has not created should be deleted."""

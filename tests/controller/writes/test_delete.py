@@ -50,6 +50,7 @@ async def test_version_of_another_type(server, version):
     assert writes(server) == []
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 @pytest.mark.parametrize("name", ["", ".", ".."])
 async def test_name_of_no_object(server, setup, name):
@@ -58,7 +59,7 @@ async def test_name_of_no_object(server, setup, name):
         await once(server, lambda _, context: context.delete(CONFIG_MAPS, name), setup)
 
 
-@pytest.mark.quick_cases(8)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 @pytest.mark.parametrize("name", ["missing", "system:missing", "a.b"])
 async def test_name_of_a_missing_object(server, setup, name):

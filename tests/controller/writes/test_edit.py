@@ -68,6 +68,7 @@ async def test_generated_edits(server, form, seed):
         await GeneratedEdits(api, WEBSITES, "shop", form, seed).play(40, server, holding_events(server))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("cache", CACHES)
 async def test_one_read_and_at_most_one_write(shop, cache):
     """When an edit meets no conflict, it should read once, and write only the difference, if there is any."""
@@ -203,6 +204,7 @@ async def test_fight_is_detected(shop, caplog):
     assert any("spec.size" in line for line in warnings(caplog))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("subresource", ["", "status"])
 async def test_fight_over_another_object_is_detected(shop, caplog, subresource):
     """When another client keeps reverting an edit of another object or its status, the controller should back off."""

@@ -45,7 +45,7 @@ async def survives(scene: Scene, value: str, *, owned: bool = False, listed: boo
         return await Stepped(manager, scene, scene.parents, "parents").run("a", delete)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("foreign", [None, False])
 @pytest.mark.parametrize(
     ("value", "stays"), [("nobody", True), ("other/{uid}", True), ("test/{uid}", False), ("other/a-copy", False)]
@@ -55,7 +55,7 @@ async def test_object_that_is_handed_away_stays(scene: Scene, value: str, stays:
     assert await survives(scene, value, foreign=foreign) == stays
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "how",
     [
@@ -98,7 +98,7 @@ def without_annotations(stored: KubeObject) -> KubeObject:
     return KubeObject.parse(json.dumps(obj).encode())
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("is_stale", [False, True])
 @pytest.mark.parametrize("setup", [*CACHES.values(), owning(decode=without_annotations)], ids=[*CACHES, "decoded"])
 async def test_hand_over_counts_before_a_cache_shows_it(server, setup, is_stale):

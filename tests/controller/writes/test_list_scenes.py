@@ -20,21 +20,21 @@ async def play(server, act):
         await Scene(api, "shop").play(act)
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("act", LOSSES)
 async def test_lost_update_is_refused(server, act):
     """When a patch would undo another client's change to a list, it should fail with 409 and store nothing."""
     await play(server, act)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("act", CORRECT_PROGRAMS)
 async def test_correct_program_is_not_refused(server, act):
     """When a patch undoes nothing but the reconcile's own changes, it should be stored in the first reconcile."""
     await play(server, act)
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("theirs", "reads_again", "sent", "is_stored"),
     [

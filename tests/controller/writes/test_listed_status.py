@@ -73,7 +73,7 @@ def run(request, server):
     return run
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("theirs", [[], ["Theirs"]])
 async def test_condition_that_was_just_set_is_kept(server, run, theirs):
     """When a reconcile sets a condition after reading a status, a patch with that status should keep the condition."""
@@ -105,6 +105,7 @@ async def test_condition_whose_response_was_lost_is_kept(server, run):
     assert await run(act) == (1, "new", ["Old", "Ready"])
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("is_read_again", [False, True])
 async def test_edit_is_not_reverted(run, is_read_again):
     """When a reconcile has edited a field, a patch should raise only for a status that was read before the edit."""
@@ -121,7 +122,7 @@ async def test_edit_is_not_reverted(run, is_read_again):
     assert await run(act) == (2, "new" if is_read_again else "old", ["Old"])
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("first", ["sent", "skipped", "in flight"])
 async def test_own_write_is_set_back(server, run, first):
     """When a reconcile patches a field and then the status that it read before, it should set that field back."""

@@ -89,7 +89,7 @@ async def test_patch_that_would_undo_a_change_to_a_list_conflicts(server, call, 
     assert items_of(server, part) == theirs
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("read", ["get", "lister.get", "list", "index", "metadata cache and get", "result of a write"])
 async def test_every_read_of_another_object_counts(server, read):
     """When a reconcile has got another object in any way, a patch of its list should not drop a newer item."""
@@ -155,7 +155,7 @@ async def test_list_inside_an_item_counts(server):
         await once(server, act)
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("call", REPLACING)
 async def test_patch_that_undoes_nothing_is_stored(server, call):
     """When the reconcile reads a list again and keeps the other client's item, and that client then changes only
@@ -178,6 +178,7 @@ def adding(obj):
     return obj
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("first", ["edit", "patch", "append", "apply"])
 async def test_own_changes_can_be_undone(server, first):
     """When a reconcile changes a list and then patches a fixed list, its own change should cause no conflict."""
@@ -358,7 +359,7 @@ def applying(items, **options):
     return lambda context: context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"items": items}}, **options)
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"adopt": False}, {"shared": True}])
 @pytest.mark.parametrize("items", [["mine"], ["old", "mine"], [], None])
 async def test_apply_does_not_take_another_managers_atomic_list(server, items, options):

@@ -27,6 +27,7 @@ def patch_finalizers(context, *names):
     return context.patch({"metadata": {"finalizers": [*names]}})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("applied", [[MINE], [], None])
 async def test_removal_just_before_an_apply_is_not_undone(server, applied):
     """When another client removes its finalizer just before an apply, a patch that is built from the first read should

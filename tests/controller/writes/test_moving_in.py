@@ -95,7 +95,7 @@ async def test_takeover_removes_old_fields_that_the_manifest_omits(server, site,
     assert (sum(map(is_take, server.requests)), caplog.text) == (1, "")
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize(
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
@@ -376,6 +376,7 @@ async def test_own_object_is_restored_after_its_data_and_annotations_are_overwri
     assert stored(server)["data"] == {"a": "b"}
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("metadata", "options", "marked"),
     [

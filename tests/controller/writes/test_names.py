@@ -14,7 +14,7 @@ CALLS = {
 }
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("call", CALLS)
 @pytest.mark.parametrize(
     ("name", "error", "message"),

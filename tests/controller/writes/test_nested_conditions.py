@@ -43,6 +43,7 @@ async def step():
             yield step
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
 async def test_nested_condition_is_refused(step, write):
     """When a body has a `Condition` in its list of conditions, it should raise, show the right call, and write nothing."""

@@ -93,7 +93,7 @@ async def test_index_from_an_opaque_read_is_checked(server, thing):
     assert thing.stored == "xab"
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("first", [label, append, edit, apply, lambda context: patch(context, "x")])
 @pytest.mark.parametrize("reads_again", [False, True])
 async def test_no_patch_fails_without_another_writer(server, thing, first, reads_again):

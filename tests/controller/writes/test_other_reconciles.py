@@ -108,7 +108,7 @@ async def test_unowned_object_keeps_its_content(scene: Scene, cache: Any, option
     assert (stored["data"], stored["metadata"]["labels"].keys()) == ({"a": "1"}, {"app", "checked", "patched"})
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_child_keeps_its_content_beside_a_copied_owner(scene: Scene, cache: Any) -> None:
     """When a child's own reconcile repeats its owner reference but not its content, it should raise."""
@@ -145,6 +145,7 @@ async def test_own_list_can_become_shared(scene: Scene, cache: Any) -> None:
     assert (await scene.get(ACCOUNTS))["imagePullSecrets"] == pull_secrets("new")
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_controller_can_withdraw_a_default(scene: Scene, cache: Any) -> None:
     """When a controller withdraws its default from a user's empty object, it should succeed and add no annotation."""
@@ -227,6 +228,7 @@ async def test_orphaned_placeholder_stays_ours(scene: Scene) -> None:
     assert (owners(stored), stored["data"]) == (["a"], {"bundle": "theirs"})
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_child_keeps_the_marker_of_another_operator(scene: Scene, cache: Any) -> None:
     """When a child with only a label has another operator's marker, it should keep it, or the two would fight."""
@@ -271,6 +273,7 @@ async def test_earlier_placeholder_is_handed_over(scene: Scene) -> None:
     assert (result.metadata.labels, result["data"]) == ({"inject": "2"}, {"bundle": "theirs"})
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_child_of_another_kind_is_not_reused(scene: Scene, cache: Any) -> None:
     """When `get_or_create` finds the child of another kind's parent, it should raise, unless the caller wants no owner."""
@@ -510,6 +513,7 @@ async def test_shared_apply_keeps_a_value_without_a_manager(scene: Scene) -> Non
 # ---------------------------------------------------------------------- two controllers
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "fields", [lambda name: labelled("a", **{name: "1"}), lambda name: labelled("a") | {"spec": {name: 1}}]
 )
@@ -529,6 +533,7 @@ async def test_two_controllers_keep_their_fields_of_the_reconciled_object(scene:
     assert {"first", "second"} <= {*stored["metadata"].get("labels", ()), *stored["spec"]}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"owned": False, "adopt": True}], ids=str)
 async def test_two_controllers_keep_their_labels(scene: Scene, options: Any) -> None:
     """When two controllers apply different labels to an object at the same time, one should raise until it is shared."""

@@ -73,6 +73,7 @@ async def test_noop_is_skipped_once_the_cache_has_the_cordon(server):
         assert await step.sends(lambda context: context.patch_object(NODES, "n", cordon)) == ""
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("in_same_reconcile", [True, False])
 @pytest.mark.parametrize("resource", [WEBSITES, NODES])
 async def test_patch_that_sets_back_what_get_has_shown_is_sent(server, resource, in_same_reconcile):

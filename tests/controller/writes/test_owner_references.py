@@ -108,7 +108,7 @@ PATHS = {
 }
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("write", PATHS.values(), ids=PATHS)
 async def test_dangling_owner_references_are_rejected_or_dropped(server, collector, parent, write):
     """When a reconcile writes an object whose only owner reference is dangling, for example with an outdated UID, the
@@ -152,6 +152,7 @@ async def test_owner_reference_across_namespaces_is_never_sent(server, site):
         )
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("readable", [True, False])
 async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector, parent, path, readable):
@@ -173,6 +174,7 @@ async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector
     assert collector.deleted == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("cache", ["cached", "no managed fields"])
 async def test_write_that_leaves_only_a_deleted_owner_is_rejected(server, collector, parent, path, cache):

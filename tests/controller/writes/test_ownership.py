@@ -52,7 +52,7 @@ async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup
     assert server.objects(CONFIG_MAPS) == [theirs]
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("owned", [True, False])
 async def test_operator_recognizes_an_object_it_created_before_a_restart(server, setup, owned):
@@ -83,6 +83,7 @@ async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
     assert not caplog.records
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 async def test_adopt_true_takes_over_an_existing_object(server, site, setup, caplog):
     """When `apply(adopt=True)` finds a ConfigMap of another client, it should take it over without a warning, and keep
@@ -96,6 +97,7 @@ async def test_adopt_true_takes_over_an_existing_object(server, site, setup, cap
     assert (caplog.messages, server.objects(EVENTS)) == ([], [])
 
 
+@pytest.mark.quick_cases(2)
 @every_cache
 async def test_object_of_another_controller_is_never_taken_over(server, site, setup):
     """When a ConfigMap's ownerReferences already name another controller, `Context.apply` should raise ValueError and
@@ -108,6 +110,7 @@ async def test_object_of_another_controller_is_never_taken_over(server, site, se
     assert server.objects(CONFIG_MAPS) == [theirs]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 @pytest.mark.parametrize("replaced", [True, False])
 async def test_apply_recreates_a_deleted_object_unless_another_client_already_has(server, options, replaced):
@@ -142,7 +145,7 @@ async def test_resource_version_in_the_body_is_a_precondition(server):
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "first"}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @every_cache
 @pytest.mark.parametrize("exists", [True, False])
 async def test_get_or_create_neither_overwrites_nor_adopts(server, setup, exists):
@@ -296,6 +299,7 @@ async def test_unowned_apply_replaces_what_the_reconcile_of_another_object_appli
     assert [entry["manager"] for entry in routes["metadata"]["managedFields"]] == ["websites"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
 async def test_generated_role_grants_delete_only_if_objects_may_be_taken_over(server, adopt, exists):
     """When an RBAC role is generated from the requests that an operator made in a test, it should grant `delete` on
@@ -431,7 +435,7 @@ async def test_removing_shared_fields_keeps_the_operators_other_fields(server):
         assert (await step(applying(NAME_ONLY, shared=True)))["data"] == {"a": "b", "main": "1"}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_restarted_operator_can_modify_an_object_it_created_with_only_a_name(server, setup):
     """When an operator may modify only objects that it created, and creates a ConfigMap with nothing but a name, it
@@ -445,7 +449,7 @@ async def test_restarted_operator_can_modify_an_object_it_created_with_only_a_na
     assert labelled.metadata.labels == {"a": "b"}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_applying_only_a_name_does_not_count_as_creating_an_existing_object(server, setup):
     """When an operator may modify only objects that it created, applying just `metadata.name` to another client's
@@ -489,6 +493,7 @@ async def test_apply_recreates_a_deleted_object_that_had_another_controller(serv
         assert owners(await step(applying(owned=False, adopt=False))) == []
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_restoring_a_replaced_child_is_not_reported_as_foreign(server, caplog, setup):
     """When a user replaces every field of the operator's own object, it should be restored without an ownership warning."""

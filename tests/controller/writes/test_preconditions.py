@@ -43,7 +43,7 @@ async def test_precondition_beside_the_name_is_kept(server, field, call, target)
     assert server.get(resource, "a", namespace="shop") == before
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("steps", "generation"),
     [

@@ -80,7 +80,7 @@ async def test_child_of_a_quarantined_parent_stays(server, uids, read, option, c
     assert (names(server), len(uids)) == (["a"], 3)
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("case", "stays"),
     [
@@ -183,7 +183,7 @@ def pruning(step, children, child, *, namespace=None, label_selector="", lists_c
     return prune
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("child", "metadata", "options", "stays"),
     [

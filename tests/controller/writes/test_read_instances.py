@@ -93,7 +93,7 @@ async def test_item_of_another_class_must_not_erase_fields(server, library):
 # ---------------------------------------------------------------------- the status
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(2)
 @each_library
 @pytest.mark.parametrize("empty", [None, ()])
 @pytest.mark.parametrize("replace", [False, True])
@@ -172,7 +172,7 @@ async def test_status_from_before_an_edit_is_refused(server):
     assert (await reconciled_status(server, site_model("attrs"), INITIAL, act))["status"] == INITIAL
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("read", ["get", "list"])
 @pytest.mark.parametrize("earlier", ["nothing", "a label", "a condition", "the weight"])
@@ -219,7 +219,7 @@ def union_of(library):
     return git, bucket
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "pydantic"])
 @pytest.mark.parametrize("options", [None, {"b": 2}])
 async def test_switched_union_is_read_as_the_new_class(server, library, options):

@@ -53,7 +53,7 @@ async def test_value_that_go_cannot_read(server, write, library):
     assert writes(server) == []
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", ["msgspec", "pydantic"])
 @pytest.mark.parametrize("call", ["patch_status", "apply"])
 async def test_model_that_reads_iso_durations_writes_them(server, library, call):
@@ -75,7 +75,7 @@ async def test_edit_beside_a_time_without_a_zone(server):
 # ---------------------------------------------------------------------- keys
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(2)
 @each_write
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 async def test_attribute_with_two_possible_keys(server, write, library):
@@ -87,7 +87,7 @@ async def test_attribute_with_two_possible_keys(server, write, library):
     assert writes(server) == []
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", ["create", "patch", "patch_status", "json_patch"])
 @pytest.mark.parametrize(
     ("spec", "validation"),
@@ -129,7 +129,7 @@ async def deleting(context, _):
     await context.delete(WEBSITES, "a")
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("write", [*WRITES.values(), deleting], ids=[*WRITES, "delete"])
 @pytest.mark.parametrize("body", [b"<html>Log in</html>", b"", b"[]", b'{"error": "hunter2"}'])
 async def test_success_without_an_object(server, write, body):

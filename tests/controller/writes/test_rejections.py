@@ -47,6 +47,7 @@ async def test_proxy_404_on_a_status_patch_does_not_blame_the_crd(server):
     assert "CRD" not in str(caught.value)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("field", "reason", "strategy", "has_advice"),
     [
@@ -152,7 +153,7 @@ async def test_422_for_a_field_without_a_manager_suggests_taking_it_over(server)
             await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False, adopt=True))
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("field", "message", "dry_runs"),
     [

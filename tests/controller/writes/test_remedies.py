@@ -92,6 +92,7 @@ async def test_remedy_for_reusing_another_parents_child(scene):
     assert (found["data"], owners(found)) == (OLD, ["b"])
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("remedy", "names"), [("context.edit()", ["theirs", "ours"]), ("adopt=True", ["ours"])])
 async def test_remedy_for_an_atomic_list(scene, remedy, names):
     """When a shared apply would drop an item of another parent's atomic list, each remedy should write the item."""

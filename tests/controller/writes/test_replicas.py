@@ -67,6 +67,7 @@ async def test_omitted_replicas_stop_no_pod(scene: Scene, cache: Any, options: A
     assert await replicas(scene) == 5
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("resource", [DEPLOYMENTS, STATEFUL_SETS], ids=str)
 async def test_one_replica_can_be_asked_for(scene: Scene, resource: Resource) -> None:
     """When omitting `replicas` has raised, `replicas: 1` should scale the workload down."""

@@ -65,6 +65,7 @@ async def test_after_a_write_with_another_client(server, way):
     assert (await reconciled(server, Site, INITIAL, act))["spec"]["size"] == 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("way", "ports"), [("exact", [1, 2]), ("version", [1, 2, 3]), ("edit", [1, 2, 3])])
 async def test_precondition_from_a_fresh_read(server, way, ports):
     """When a list is built from a fresh read, that read's version or `edit` should write it, whereas `exact` conflicts."""

@@ -135,6 +135,7 @@ async def test_shared_apply_restores_only_what_it_has_set(server, setup):
     assert stored(server)["data"] == {"a": "theirs", "mine": "1"}
 
 
+@pytest.mark.quick_cases(1)
 @every_cache
 async def test_shared_apply_does_not_restore_a_value_that_it_only_had_in_common(server, setup):
     """When a shared apply has repeated a user's value and the user then changes it, the user's change should stay."""
@@ -200,6 +201,7 @@ async def test_shared_apply_does_not_claim_an_object_that_existed_empty(server, 
     assert stored(server)["data"] == {"mine": "1", "a": "theirs"}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"owned": False}], ids=str)
 async def test_uncached_object_is_checked_once_after_a_restart(server, options):
     """When no informer has an unchanged object, each apply but the first after a restart should need one request."""
@@ -291,6 +293,7 @@ async def test_parents_of_a_shared_object_do_not_wait_for_each_other(server):
         assert len(stored(server)["data"]) == len(THEIRS["data"]) + 8
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 async def test_unchanged_cached_object_costs_no_request(server, options):
     """When a cached object is as the operator has applied it, the apply should send nothing, even after a restart."""
@@ -407,7 +410,7 @@ async def test_get_or_create_returns_what_another_program_provides(server, site)
     assert found["data"] == THEIRS["data"]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", ["apply", "create", "get_or_create", "patch_object"])
 async def test_cluster_scoped_object_cannot_get_a_namespaced_owner(server, site, verb):
     """When a cluster-scoped body names a namespaced owner, it should raise ValueError and store nothing."""
@@ -479,7 +482,7 @@ async def test_delete_removes_what_the_operator_has_made(server, setup, make, fo
         assert server.objects(CONFIG_MAPS) == []
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("verb", ["get_or_create", "create"])
 @pytest.mark.parametrize("metadata", [{}, {"ownerReferences": []}, {"ownerReferences": [], "labels": {"a": "b"}}])
 async def test_rotated_secret_is_still_ours(server, verb, metadata):

@@ -87,7 +87,7 @@ async def test_setting_a_nested_status_field_keeps_another_clients_fields(server
     assert found["status"]["counts"] == {"size": 2, "weight": 7, "limit": 7}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("delay", [0, 1])
 @pytest.mark.parametrize("conditions", [(), (READY,)])
 @pytest.mark.parametrize("status", [{"size": 8}, Counts(size=8)])

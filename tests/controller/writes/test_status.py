@@ -43,6 +43,7 @@ async def reading_and_reporting(context):
 # ---------------------------------------------------------------------- conditions on another object
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("setup", "first", "again"),
     [
@@ -140,6 +141,7 @@ async def test_conditions_given_as_plain_dicts_replace_the_stored_list(server):
     assert status_of(server) == {"conditions": conditions, "zones": {"a": 1}}
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     ("arguments", "options", "error", "message"),
     [
@@ -222,7 +224,7 @@ async def test_replacing_the_status_resets_fields_left_at_their_defaults(server,
     assert warnings(caplog) == []
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @with_and_without_a_model
 @both_methods
 async def test_unset_pydantic_fields_keep_their_stored_values(server, typed, through):

@@ -103,7 +103,7 @@ async def test_lost_lease_is_raised_after_an_earlier_cancellation(server, api):
     assert isinstance(await after_cancellation(lead()), NotLeaderError)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("unanswered", "has_pod", "seconds", "request_timeout"),
     [

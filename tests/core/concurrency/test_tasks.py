@@ -62,6 +62,7 @@ async def test_a_handler_waits_for_its_registration() -> None:
         assert len(seen) == 1
 
 
+@pytest.mark.quick_cases(1)
 async def test_stop_from_a_reconcile_releases_the_lease() -> None:
     """When a reconcile function calls `Manager.stop()`, the Manager should release its leader election Lease, so that
     another candidate becomes the leader within five seconds.
@@ -85,7 +86,7 @@ class Fatal(BaseException):
     pass
 
 
-@pytest.mark.quick_cases(7)
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize("ending", [None, KeyError, Fatal, asyncio.CancelledError])
 @pytest.mark.parametrize("habit", ["plain", "ignores cancellation", "cancels itself"])
 @pytest.mark.parametrize("cancel_after", range(5))

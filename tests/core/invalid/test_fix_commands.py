@@ -183,7 +183,7 @@ def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: o
     assert (patch["spec"]["replicas"] if isinstance(patch, dict) else patch[-1]["value"]) == value
 
 
-@pytest.mark.quick_cases(14)
+@pytest.mark.quick_cases(17)
 @pytest.mark.parametrize(
     ("expected", "either"),
     [("str", False), ("string", False), (DURATION, False), (QUANTITY, False), ('one of "A", "B"', False),

@@ -109,6 +109,7 @@ def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
     assert evolve(problem, reason="worse").value == shown
 
 
+@pytest.mark.long
 @given(st.text(alphabet='\\"u003c<&ab\x7fé', max_size=30).map(json.dumps))
 def test_value_in_a_validation_error_parses_to_the_original_string(text: str) -> None:
     """When a value is a JSON string with escape sequences, a problem should show that same string, or its length."""

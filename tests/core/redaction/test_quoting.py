@@ -37,14 +37,14 @@ def shown(value, *path):
     return Problem(("spec", *(path or ["field"])), json.dumps(value), "invalid", expected_is_plain=bool(path)).value
 
 
-@pytest.mark.quick_cases(7)
+@pytest.mark.quick_cases(10)
 @pytest.mark.parametrize("value", [*AMOUNTS, *TIMES, *OTHERS, *SLIPS, 48291736, -1.2345678901e100, True, None])
 def test_amount_or_time_is_quoted(value):
     """When a value is an amount, a time, an address or an unfilled template, any problem should quote it."""
     assert shown(value) == json.dumps(value)
 
 
-@pytest.mark.quick_cases(17)
+@pytest.mark.quick_cases(20)
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("types", [(), ("string",), ("object",), ("array",), ("integer", "string")], ids=str)
 def test_name_in_free_text_is_shown_by_its_length(name, types):
@@ -55,7 +55,7 @@ def test_name_in_free_text_is_shown_by_its_length(name, types):
     assert "***" in problem.expected or not name.isascii()  # the upper case of `ß` is `SS`
 
 
-@pytest.mark.quick_cases(38)
+@pytest.mark.quick_cases(23)
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize(
     "details",

@@ -107,6 +107,7 @@ async def test_retries_of_a_failed_request_do_not_repeat_a_blocked_eviction(worl
     assert api.count("blocked") == 2
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize("failure", [status(500), status(503), OVERLOAD, ConnectionResetError()])
 @pytest.mark.parametrize("failing", ["a", "b", "ac"])
 async def test_failing_pod_does_not_keep_the_only_disruption(world, failing, failure) -> None:
@@ -135,6 +136,7 @@ async def test_message_settles_while_failing_pods_take_turns(world, first) -> No
     assert "disruption budget" not in message
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("response", [EVICTED, GONE])
 async def test_passing_on_disruptions_takes_linear_work(world, response) -> None:
     """When a PDB releases a tenth of its waiting nodes, it should not examine all the others after each eviction."""

@@ -53,6 +53,7 @@ async def test_node_that_loses_its_turn_at_a_pdb_is_enqueued_once(server: Simula
     assert (woken, progress.blocked) == (["n1"], {"default/web-1": ITS_TURN})
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("allowed", "reason"), [(0, UNTIL_READY), (1, ITS_TURN)], ids=["blocking", "allowing"])
 async def test_second_node_waits_while_the_first_cannot_be_read(
     server: Simulation, api: Any, allowed: int, reason: str
@@ -69,6 +70,7 @@ async def test_second_node_waits_while_the_first_cannot_be_read(
         assert (await drainer.step("n1")).blocked == {"default/web-1": reason}
 
 
+@pytest.mark.long
 async def test_second_node_proceeds_once_the_first_has_nothing_to_evict(server: Simulation, api: Any) -> None:
     """When `drain` is given two nodes and finds that the first node's only pod is already terminating, it should evict
     the second node's pod without waiting for that termination.
@@ -103,6 +105,7 @@ async def test_first_node_keeps_its_priority_during_a_slow_get(server: Simulatio
     assert (evicted_at(server, first), set(woken_before_eviction)) == (3.5, {"n0"})
 
 
+@pytest.mark.long
 async def test_node_that_is_no_longer_reconciled_does_not_delay_the_next(server: Simulation, api: Any) -> None:
     """When two draining nodes queue for a PDB's next allowed disruption and the operator stops reconciling the first,
     the second node's pod should be evicted as soon as the PDB allows it.
@@ -131,6 +134,7 @@ async def test_pod_is_evicted_once_its_pdb_deselects_it(server: Simulation, api:
     assert evicted_at(server, pod) == 5
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("change", ["is used up", "is edited"])
 async def test_blocked_pod_is_explained_by_the_429_and_not_by_a_stale_pdb(
     server: Simulation, api: Any, change: str
@@ -162,6 +166,7 @@ async def test_disruption_taken_by_another_client_does_not_delay_the_retry(serve
     assert times_of(server, EVICTION) == [10, 30]
 
 
+@pytest.mark.quick_cases(1)
 async def test_next_eviction_is_tried_30_seconds_after_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
     """When an eviction uses up a PDB's only allowed disruption and the PDB then keeps blocking, `drain` should wait its
     full retry interval, 30 s by default, before trying to evict the PDB's next pod.
@@ -258,6 +263,7 @@ async def test_pod_deleted_before_the_response_counts_as_evicted(server: Simulat
     assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0",)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("phase", "times"), [("Running", [0, 5]), ("Succeeded", [0, 2, 7])])
 async def test_rejected_pod_is_retried_early_only_when_it_finishes(
     server: Simulation, api: Any, phase: str, times: list[int]
@@ -400,6 +406,7 @@ async def test_node_heartbeat_keeps_the_drain_state(server: Simulation, api: Any
         assert (await drainer.step("n0")).evicted == ("default/web-0",)
 
 
+@pytest.mark.quick_cases(1)
 async def test_node_uncordoned_during_a_drain_is_cordoned_again_at_once(server: Simulation, api: Any) -> None:
     """When another client uncordons a node during its drain, `drain` should cordon the node again at once. Turning off
     the unrelated option `wait_for_volumes` must not disable this.
@@ -431,6 +438,7 @@ async def test_drain_still_notices_pod_updates_after_an_uncordon(server: Simulat
 # ---------------------------------------------------------------- pods that tolerate the cordon
 
 
+@pytest.mark.quick_cases(1)
 async def test_existing_replicas_that_tolerate_the_cordon_are_all_evicted(server: Simulation, api: Any) -> None:
     """When two nodes are drained in sequence and each already runs a replica that tolerates the cordon, `drain` should
     evict both replicas. Only replacements created during the drain may stay.
@@ -442,6 +450,7 @@ async def test_existing_replicas_that_tolerate_the_cordon_are_all_evicted(server
     assert (node.evicted, node.left) == (("default/web-1",), ())
 
 
+@pytest.mark.quick_cases(1)
 async def test_malformed_pod_is_evicted_once_it_is_repaired(server: Simulation, api: Any) -> None:
     """When a pod cannot be decoded, but is repaired while `drain` is still waiting for another pod to terminate,
     `drain` should evict the repaired pod instead of leaving it on the node.
@@ -455,6 +464,7 @@ async def test_malformed_pod_is_evicted_once_it_is_repaired(server: Simulation, 
     assert (node.evicted, node.left) == (("default/web-0", "default/web-1"), ())
 
 
+@pytest.mark.long
 async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) -> None:
     """When RBAC forbids watching pods and a new debug pod lands on a draining node by tolerating the cordon, `drain`
     should find that pod by polling and evict it.
@@ -465,7 +475,7 @@ async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) 
     assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_replacements_of_many_workloads_are_recognized(server: Simulation, api: Any) -> None:
     """When the evicted pods of eight StatefulSets tolerate the cordon and are recreated on the same node, `drain`
     should leave all eight new pods there instead of evicting them again.
@@ -483,7 +493,7 @@ async def test_replacements_of_many_workloads_are_recognized(server: Simulation,
 # ---------------------------------------------------------------- the last ready pod
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.long
 @pytest.mark.parametrize(("phase", "seconds"), [("Running", 11), ("Succeeded", 0)])
 async def test_last_replica_waits_for_an_externally_deleted_one(
     server: Simulation, api: Any, phase: str, seconds: int
@@ -547,6 +557,7 @@ async def test_drain_looks_for_a_replacement_only_after_a_recent_eviction(
 # ---------------------------------------------------------------- volumes
 
 
+@pytest.mark.quick_cases(1)
 async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) -> None:
     """When a pod is still terminating, `drain` should not list VolumeAttachments until that pod is gone."""
     server.pod(*server.nodes(1), stops_after=40)
@@ -575,6 +586,7 @@ async def test_wait_for_volumes_is_still_reported_after_a_failed_get(
     assert (progress.detaching, progress.requeue) == (not uncordoned, Requeue.after(1))
 
 
+@pytest.mark.quick_cases(1)
 async def test_volumes_come_from_node_status_if_listing_attachments_fails(server: Simulation, api: Any) -> None:
     """When every LIST of VolumeAttachments fails, `drain` should use the node's status to report which volumes are
     still attached.

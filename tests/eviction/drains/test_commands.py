@@ -36,6 +36,7 @@ async def failing_drain(api: Any, nodes: Any, **options: Any) -> DrainError:
     return raised.value
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("client", CLIENTS)
 async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
     server: Simulation, client: str, caplog: pytest.LogCaptureFixture
@@ -121,7 +122,7 @@ async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, a
     assert len(server._list_requests(PODS)) < 50
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault", [faults.DropEvents(), INTERNAL_ERROR, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
 )
@@ -209,6 +210,7 @@ async def test_uncordoned_node_is_cordoned_again(
     assert logged(caplog) == ["n0: was uncordoned during its drain; cordoning it again"]
 
 
+@pytest.mark.long
 async def test_repeated_uncordons_fail_the_drain(server: Simulation, api: Any) -> None:
     """When another client uncordons the node after every cordon, `drain` should give up after four cordons, and fail
     with "another program keeps uncordoning the node".
@@ -253,6 +255,7 @@ async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: 
     assert set(error.result.nodes["n0"].blocked) == {f"default/{pod}" for pod in (*blocked, stuck)}
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("verb", ["get", "patch", "list", "create"])
 async def test_hanging_request_ends_at_the_timeout(server: Simulation, api: Any, verb: str) -> None:
     """When the API server never responds to a get, patch, list or eviction request, `drain(timeout=12)` should fail
@@ -283,7 +286,7 @@ PERMANENT_FAILURES: dict[str, Callable[[Simulation], object]] = {
 }
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("text", PERMANENT_FAILURES)
 async def test_permanent_failure_on_one_node_does_not_stop_the_other(server: Simulation, api: Any, text: str) -> None:
     """When one of two nodes has a problem that retries cannot fix, `drain` should still drain the other node, and raise
@@ -428,7 +431,7 @@ async def test_blocking_pdb_gets_one_eviction_retry_every_30_seconds(
     assert sum(20 < one.time - began < 249 for one in server.requests if one not in watches) == 8
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
 async def test_failing_eviction_on_one_node_does_not_block_the_next_node(
@@ -560,6 +563,7 @@ async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulatio
     assert [reasons[pod] for pod in crashing] == [reasons[ready] + advice] * 2
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -> None:
     """When a webhook denies the eviction of an unready pod, the error from `drain` should not suggest
@@ -710,7 +714,7 @@ async def test_large_drain_bounds_watches_and_connections(server: Simulation, ap
     assert max(connections) <= 25
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("after", [0.5, 2.5, 4.5, 8.5, 12])
 async def test_cancelled_drain_leaves_nothing_running(server: Simulation, api: Any, after: float) -> None:
     """When `drain` is cancelled at any stage, it should send no further request and leave no task or watch running."""

@@ -30,6 +30,7 @@ def storage_requests(server: Simulation) -> int:
     return len(times_of(server, lambda request: "volume" in request.path))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("limit", [None, 2, 500])
 async def test_missing_permission_fails_a_strict_dry_run(server: Simulation, api: Any, limit: int | None) -> None:
     """When a strict drain may not list VolumeAttachments, it should fail the dry run, which still checks the pods."""
@@ -61,7 +62,7 @@ async def test_volume_of_an_unreachable_node(server: Simulation, api: Any, optio
     assert ("the node is unreachable" in predicted.problem) == failed
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(("user", "failed"), [("running", False), ("DaemonSet", False), ("finished", True)])
 async def test_volumes_of_accepted_pods_do_not_count(server: Simulation, api: Any, user: str, failed: bool) -> None:
     """When the volume of an unreachable node belongs to a pod that stays or is accepted, it should pass the dry run."""
@@ -73,7 +74,7 @@ async def test_volumes_of_accepted_pods_do_not_count(server: Simulation, api: An
     assert (predicted.failed, real.failed) == (failed, failed)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(("pod_state", "failed"), [("running", False), ("skipped", True), ("finished", True)])
 async def test_volume_that_is_already_detaching(server: Simulation, api: Any, pod_state: str, failed: bool) -> None:
     """When a volume is detaching from an unreachable node, it should pass if the drain would first wait for a pod."""
@@ -90,7 +91,7 @@ async def test_volume_that_is_already_detaching(server: Simulation, api: Any, po
     assert (predicted.failed, real.failed) == (failed, failed)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("forbidden", [CLAIMS, VOLUMES, None])
 @pytest.mark.parametrize("strict", [False, True])
 async def test_unreadable_claim_of_a_pod_that_stays(server: Simulation, api: Any, forbidden: Any, strict: bool) -> None:
@@ -167,6 +168,7 @@ async def test_failed_checks_end_an_unlimited_wait(server: Simulation, api: Any,
     assert server.elapsed == pytest.approx(max(120, unreachable_at))
 
 
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize(
     ("node", "options", "sent"),
     [

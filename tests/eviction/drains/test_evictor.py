@@ -61,7 +61,7 @@ async def test_redirect_fails_the_drain_quickly(server: Simulation, api: Any) ->
     assert server.elapsed == 3
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(("allowed", "times"), [(None, [1] * 5 + [2]), (6, [1, 2, 3, 4, 5, 6])])
 async def test_evictions_are_serialized_only_under_a_pdb(
     server: Simulation, api: Any, allowed: int | None, times: list[int]
@@ -91,7 +91,7 @@ async def test_forbidden_eviction_backs_off_after_three_attempts(server: Simulat
     assert times_of(server, EVICTION) == [0, 1, 2]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("own_throttle", "times"), [(False, [0, 5, 10]), (True, [0, 8])])
 async def test_denied_pod_is_retried_every_five_seconds(
     server: Simulation, api: Any, own_throttle: bool, times: list[int]
@@ -106,6 +106,7 @@ async def test_denied_pod_is_retried_every_five_seconds(
     assert times_of(server, EVICTION) == times
 
 
+@pytest.mark.quick_cases(1)
 async def test_retry_after_of_a_second_webhook_denial_is_honored(server: Simulation, api: Any) -> None:
     """When a webhook denies an eviction twice, the second time with `Retry-After: 50`, `drain` should wait the full 50
     s instead of the usual 5 s.
@@ -132,6 +133,7 @@ async def test_retry_after_of_a_pdb_does_not_postpone_the_periodic_retry(server:
     assert times_of(server, EVICTION) == [0, 28, 30]
 
 
+@pytest.mark.quick_cases(1)
 async def test_pod_follows_its_pdb_again_once_a_webhook_relents(server: Simulation, api: Any) -> None:
     """When a webhook denies an eviction and the PDB rejects the retry, it should evict as soon as the PDB allows it."""
     server.pod(*server.nodes(1))

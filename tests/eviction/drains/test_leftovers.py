@@ -29,7 +29,7 @@ def dead_node(server: Simulation, **pod: Any) -> str:
     return name
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("limit", [None, 500])
@@ -42,6 +42,7 @@ async def test_pod_on_an_unreachable_node_fails_it(server: Simulation, api: Any,
     assert (node.message.count(pod), "skip_wait_for_delete_timeout" in node.message) == (1, not strict)
 
 
+@pytest.mark.long
 async def test_node_that_comes_back_in_time_is_drained(server: Simulation, api: Any) -> None:
     """When an unreachable node removes its pod before the timeout, it should be drained."""
     server.later(200, server.remove, dead_node(server))
@@ -57,6 +58,7 @@ async def test_last_pod_waits_only_for_the_grace_period_of_an_unconfirmed_pod(se
     assert evicted_at(server, storage) == GRACE
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("limit", [None, 500])
 async def test_caller_can_accept_an_unconfirmed_pod(server: Simulation, api: Any, limit: Any) -> None:
     """When `skip_wait_for_delete_timeout` expires on an unreachable node, it should accept the pod and its volume."""
@@ -164,6 +166,7 @@ async def test_daemonset_volume_without_a_csi_driver_stays(
     assert (str(await drain(api, "n0", strict=True)), server.elapsed) == ("n0: drained", pytest.approx(5.5, abs=0.5))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("stops_after", [9, None], ids=["in time", "after the timeout"])
 async def test_node_that_another_client_uncordons_fails(server: Simulation, api: Any, stops_after: Any) -> None:
     """When another client uncordons a drained node during the drain of a second one, it should fail the first, and
@@ -177,7 +180,7 @@ async def test_node_that_another_client_uncordons_fails(server: Simulation, api:
     assert (server.cordoned("n0"), server.on("n0")) == (False, ["db-1"])
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("stops_after", [9, None], ids=["in time", "after the timeout"])
 @pytest.mark.parametrize("how", ["uncordon", "new node"])
 async def test_node_that_is_back_in_service_on_purpose_stays_drained(
@@ -198,6 +201,7 @@ async def test_node_that_is_back_in_service_on_purpose_stays_drained(
     assert (result.nodes["n0"].done, server.cordoned("n0")) == (True, False)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("which", ["another cluster", "undone by the drain"])
 async def test_unrelated_call_of_uncordon_excuses_nothing(server: Simulation, api: Any, which: str) -> None:
     """When the program's `uncordon` was for a namesake, or the drain has undone it, another client's should still fail."""
@@ -221,6 +225,7 @@ async def test_check_after_the_timeout_is_brief(server: Simulation, api: Any) ->
     assert server.elapsed == 12
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("event", "problem"),
     [("nothing", ""), ("new pod", "default/late-1"), ("error", "not checked"), ("hang", "not checked")],
@@ -252,6 +257,7 @@ async def test_skipped_pod_on_a_reachable_node_is_named(server: Simulation, api:
     assert (node.skipped, node.unconfirmed) == (("default/web-0",), ())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "pod", [{"tolerations": TOLERATES, "comes_back": True}, {"stops_after": None}], ids=["left", "skipped"]
 )

@@ -65,6 +65,7 @@ async def test_tolerating_the_cordon_does_not_exempt_a_pod_from_the_drain(
     assert (f"default/{app}-1" in node.blocked, node.left) == (True, ())
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
 async def test_only_one_new_replica_may_stay_per_evicted_pod(server: Simulation, api: Any, tolerations: Any) -> None:
     """When `drain` evicts one pod and two new replicas that tolerate the cordon land on the node, it should let one
@@ -100,6 +101,7 @@ async def test_recreated_pod_stays_until_the_node_is_uncordoned_and_drained_agai
         assert (await drainer.step("n0")).evicted == ("default/web-1",)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("parallel", [None, 1])
 async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: Any, parallel: int | None) -> None:
     """When an unrelated new pod, such as a debug pod, lands on an already drained node while another node is still
@@ -122,7 +124,7 @@ async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: An
 # ---------------------------------------------------------------- critical pods
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
@@ -164,6 +166,7 @@ async def test_critical_pod_does_not_wait_forever_for_a_blocked_ordinary_pod(
     assert [at for at, _, name in server.evicted if name == dns] == [pytest.approx(asked_at)]
 
 
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_pod_to_be_evicted_last_stays_while_another_pod_is_blocked(server: Simulation, api: Any) -> None:
     """When the caller asks for one pod to be evicted last and a PDB keeps blocking another pod, `drain` should time out
@@ -255,7 +258,7 @@ async def test_last_replica_is_evicted_in_time_to_stop_before_the_drain_times_ou
     assert [at for at, _ in server.asked][:2] == [0, pytest.approx(asked_at)]
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("grace", "stops_after", "limit", "asked_at"),
     [(30, 36, 60, 10), (30, 45, 90, 40), (30, 38, 80, 30), (1, 5, 8, 1.5)],
@@ -294,7 +297,7 @@ async def test_last_replica_is_evicted_sooner_if_the_first_stopped_slowly(
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "has_critical_pods"), [(60, False), (90, True), (120, True)])
 async def test_quick_replacement_keeps_one_pod_ready(
     server: Simulation, api: Any, limit: int, has_critical_pods: bool
@@ -343,6 +346,7 @@ async def test_stuck_replica_does_not_block_another_node(server: Simulation, api
     assert (await failing_drain(api, ["n0", "n1"], timeout=20)).result.nodes["n1"].done
 
 
+@pytest.mark.long
 async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, api: Any) -> None:
     """When `drain(parallel=2)` is given seven nodes, it should cordon all of them but empty only two at a time. A node
     whose drain has not begun should report that it waits for its turn.
@@ -378,7 +382,7 @@ async def test_brief_pdb_overlap_is_retried_quickly(
     assert server.evicted[0][0] == seconds + 0.5
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.coarse_too
 async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Simulation, api: Any) -> None:
     """When an eviction's error changes from "more than one PDB" to an ordinary PDB rejection, the drain should switch
@@ -397,6 +401,7 @@ async def test_retries_slow_to_30_seconds_once_pdbs_no_longer_overlap(server: Si
     assert [at for at, _ in server.asked] == [0, 1, 31]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
     """When an eviction gets a 404 that names a PDB, `drain` should retry instead of treating the pod as deleted."""
@@ -411,7 +416,7 @@ async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
     assert (server.elapsed, server.on("n0")) == (1.5, [])
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(("obstacle", "seconds"), [("budget", 15.5), ("webhook", 10.5)])
 async def test_forbidden_pdbs_mean_retries_every_five_seconds(
@@ -430,7 +435,7 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     assert server.elapsed == seconds
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(
     ("state", "options", "failed", "seconds"),
@@ -480,6 +485,7 @@ async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     assert ("a grace period of 3600 s, which the kubelet does not shorten" in error) is bool(asked)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 async def test_disable_eviction_deletes_pods_despite_pdbs(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
@@ -499,6 +505,7 @@ async def test_disable_eviction_deletes_pods_despite_pdbs(
     assert ["budgets are bypassed" in line for line in logged(caplog)] == [True, True]
 
 
+@pytest.mark.long
 async def test_overdue_terminating_pod_is_skipped(server: Simulation, api: Any) -> None:
     """When a pod is still terminating `skip_wait_for_delete_timeout` seconds after its grace period, `drain` should
     list it in `skipped`, and wait for neither the pod nor its volume.
@@ -523,7 +530,7 @@ async def test_timed_out_requests_are_retried(server: Simulation, api: Any, whic
 # ---------------------------------------------------------------- what a drained node may still have
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("pod", "options", "text"),
     [
@@ -561,7 +568,7 @@ async def test_strict_drain_succeeds_if_only_a_daemonset_pod_and_its_volume_rema
     assert str(await drain(api, "n0", strict=True)) == "n0: drained"
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("restart_at", [0, 2])
 async def test_drain_waits_for_a_volume_to_detach_even_if_it_cannot_read_pvcs(
     server: Simulation, api: Any, restart_at: int
@@ -577,7 +584,7 @@ async def test_drain_waits_for_a_volume_to_detach_even_if_it_cannot_read_pvcs(
     assert (str(await drain(api, "n0")), server.attached) == ("n0: drained", {})
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "deleted_at", [1, 11, 14], ids=["before its turn", "while its pod ends", "while its volume detaches"]
 )

@@ -86,6 +86,7 @@ CALLS = {
 every_call = pytest.mark.parametrize(("call", "template"), CALLS.values(), ids=CALLS)
 
 
+@pytest.mark.quick_cases(1)
 @every_call
 async def test_records_name_the_clients_server(server, management, caplog, call, template):
     """When a reconcile drains another cluster, it should log under that cluster's server, and then under its own again."""
@@ -102,6 +103,7 @@ async def test_records_name_the_clients_server(server, management, caplog, call,
     assert after.api_server == management.url
 
 
+@pytest.mark.quick_cases(1)
 @every_call
 async def test_one_cluster_keeps_its_templates(server, caplog, call, template):
     """When a reconcile drains its own cluster through a second client, it should log without a prefix."""

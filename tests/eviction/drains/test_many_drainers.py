@@ -34,6 +34,7 @@ def new_drainer(factory: InformerFactory, **options: Any) -> Drainer:
     return Drainer(factory, wake=lambda _: None, **options)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("blocked_nodes")
 async def test_drainer_in_each_reconcile_is_refused(server: Simulation, factory: InformerFactory) -> None:
     """When each reconcile creates a Drainer, it should raise from the sixth on, and keep nothing of those that raised."""
@@ -52,6 +53,7 @@ async def test_drainer_in_each_reconcile_is_refused(server: Simulation, factory:
     assert (len(asyncio.all_tasks()), len(server.requests)) == (tasks, requests)
 
 
+@pytest.mark.long
 async def test_job_may_escalate_its_options(server: Simulation, factory: InformerFactory) -> None:
     """When a job tries a drain three times and then twice with stronger options, it should drain the node."""
     server.budget("web", 0)
@@ -81,6 +83,7 @@ async def test_unrelated_drainers_do_not_count(
             await asyncio.sleep(601)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("blocked_nodes")
 async def test_drainers_of_other_factories_do_not_count(api: Any, factory: InformerFactory) -> None:
     """When five Drainers drain a node, it should still let a Drainer of another factory drain a node of that name."""

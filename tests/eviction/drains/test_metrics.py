@@ -33,6 +33,7 @@ def metrics_of(registry: CollectorRegistry) -> EvictionMetrics:
     return EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
 
 
+@pytest.mark.long
 async def test_drainer_counts_its_nodes_by_default(server: Simulation, api: Any) -> None:
     """When a `Drainer` gets no metrics, it should count its unfinished drains on its factory's registry."""
     registry, nodes = CollectorRegistry(), server.nodes(4)
@@ -55,6 +56,7 @@ async def test_drainer_counts_its_nodes_by_default(server: Simulation, api: Any)
         assert (drains(registry), registry.get_sample_value("eviction_oldest_drain_seconds")) == ((0, 0, 0), 0)
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seconds", [0, 5], ids=["before the first step", "later"])
 async def test_timeout_counts_once(server: Simulation, api: Any, seconds: int) -> None:
     """When a drain gets several steps after its deadline, it should count one timeout."""
@@ -81,6 +83,7 @@ async def test_timeout_counts_once_although_steps_are_rare(server: Simulation, a
         assert drains(registry) == (0, 1, 1)
 
 
+@pytest.mark.long
 async def test_each_drain_of_a_node_counts_its_timeout(server: Simulation, api: Any) -> None:
     """When a drain begins an hour after its deadline, and later drains of the node time out too, it should count each."""
     registry, long_ago = CollectorRegistry(), in_seconds(0)
@@ -115,7 +118,7 @@ async def test_node_that_was_drained_in_time_counts_no_timeout(server: Simulatio
         assert ((await drainer.step("n0", deadline=in_seconds(0))).done, drains(registry)) == (True, (0, 0, 0))
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("position", [0, 1, 2])
 async def test_drainers_and_one_eviction_metrics_add_up(server: Simulation, api: Any, position: int) -> None:
     """When `Drainer`s and an `EvictionMetrics` share a registry, in any order, each should count until it stops."""

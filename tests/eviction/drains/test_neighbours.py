@@ -66,6 +66,7 @@ async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None
     assert server.evicted == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
     """When removing a pod's labels frees it from a blocking PDB and orphans it a moment later, `drain` should fail
@@ -117,7 +118,7 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
     await asyncio.wait_for(drain(api, nodes), timeout)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("webhook", ["migrates", "migrates and denies"])
@@ -158,7 +159,7 @@ async def test_pdb_status_updates_do_not_postpone_eviction_retries(
     assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize(("options", "asked"), [({}, 0), ({"expected": 2}, 2)])
@@ -410,6 +411,7 @@ async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api
     )
 
 
+@pytest.mark.long
 async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Simulation, api: Any) -> None:
     """When an operator passes both a deadline and a `volume_timeout` to `Drainer.step`, the drain should wait the full
     `volume_timeout` for an evicted pod's volume to detach, even past the deadline.
@@ -424,7 +426,7 @@ async def test_wait_for_volumes_continues_past_the_eviction_deadline(server: Sim
     assert done == [False] * 11 + [True] * 4
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
 async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
     server: Simulation, api: Any, uncordoned_at: float
@@ -450,7 +452,7 @@ async def test_node_uncordoned_during_an_outage_is_not_reported_as_drained(
 # ---------------------------------------------------------------- metrics
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(
     ("trouble", "keys"), [("errors", 2), ("several budgets", 2), ("unknown budgets", 2), ("a webhook", 6)]
@@ -490,6 +492,7 @@ async def test_gauge_counts_nodes_and_webhook_denied_pods(
 # ---------------------------------------------------------------- credentials
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), match("list", PODS), EVICTION])
 async def test_every_request_renews_expired_credentials(server: Simulation, api: Any, which: Any) -> None:
     """When any request of a `Drainer` gets a 401, it should call the `InformerFactory`'s `on_unauthorized` callback to

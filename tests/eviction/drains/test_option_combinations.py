@@ -11,7 +11,7 @@ from .observing import drainer_of, in_seconds
 from .simulation import PODS
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("strict", "deadline_seconds", "volume_timeout", "timed_out"),
     [(True, 20, 120, True), (True, 120, 20, False), (False, 20, 120, False)],

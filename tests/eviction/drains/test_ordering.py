@@ -32,6 +32,7 @@ async def test_critical_pod_does_not_wait_for_a_pod_that_a_webhook_blocks(server
     assert evicted_at(server, dns) == 0
 
 
+@pytest.mark.quick_cases(1)
 async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulation, api: Any) -> None:
     """When an ordinary pod's evictions keep getting 500s, `drain` should stop waiting for that pod after about five
     seconds and evict the node's system-critical pod, which normally goes last.
@@ -75,6 +76,7 @@ def set_status_at(server: Simulation, seconds: float, **status: Any) -> None:
     server.later(seconds, server.patch, BUDGETS, "db", {"status": status})
 
 
+@pytest.mark.quick_cases(1)
 async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulation, api: Any) -> None:
     """When a PDB blocks a database pod while another replica is being recreated, `drain` should treat the block as
     temporary and still evict the node's system-critical pod last.
@@ -88,6 +90,7 @@ async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulatio
     assert not any(STUCK_PDB_ADVICE in progress.message for progress in reports)
 
 
+@pytest.mark.quick_cases(1)
 async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
     """When a workload shrinks from three replicas to two for good and its PDB requires two healthy pods, `drain` should
     report that the PDB blocks evictions permanently.

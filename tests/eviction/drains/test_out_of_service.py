@@ -27,7 +27,7 @@ async def test_drain_waits_for_the_control_plane(server: Simulation, api: Any, s
     assert (str(await drain(api, "n0", strict=strict)), server.attached) == ("n0: drained", {})
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.coarse_too
 @pytest.mark.parametrize(("terminating_for", "seconds"), [(0, GRACE + 120), (3600, 120)])
 async def test_pod_that_stays_fails_the_node(server: Simulation, api: Any, terminating_for: int, seconds: int) -> None:

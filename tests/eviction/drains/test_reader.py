@@ -58,6 +58,7 @@ async def test_empty_node_is_done_if_the_deadline_interrupts_a_poll(server: Simu
         assert (await drainer.step("n0", deadline=deadline)).done
 
 
+@pytest.mark.long
 async def test_occasional_uncordons_are_always_reverted(server: Simulation, api: Any) -> None:
     """When someone uncordons the node every 40 seconds, the drain should keep cordoning it."""
     server.pod(*server.nodes(1), stops_after=170)

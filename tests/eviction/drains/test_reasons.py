@@ -16,7 +16,7 @@ from .test_commands import FORBIDDEN, INTERNAL_ERROR, failing_drain
 SCRATCH = [{"name": "scratch", "emptyDir": {}}]
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("dry_run", [False, True])
 @pytest.mark.parametrize(
     ("pod", "reason"),

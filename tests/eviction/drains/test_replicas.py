@@ -11,7 +11,7 @@ from .observing import drain_for, drainer_of, evicted_at
 from .simulation import GRACE, PODS, Simulation
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("moves_to", "seconds"),
     [(None, 3), (("", None), 3), (("spare", 6), 6), (("spare", None), 15)],
@@ -59,6 +59,7 @@ async def test_replacements_are_listed_by_shared_labels(server: Simulation, api:
     }
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("first", ["has finished", "is evicted"])
 async def test_unready_last_replica_is_evicted_immediately(server: Simulation, api: Any, first: str) -> None:
     """When a workload's last replica is not ready, `drain` should evict it without waiting for a replacement, because
@@ -73,6 +74,7 @@ async def test_unready_last_replica_is_evicted_immediately(server: Simulation, a
     assert evicted_at(server, last) == 0
 
 
+@pytest.mark.long
 async def test_last_ready_pod_waits_longer_after_many_evictions(server: Simulation, api: Any) -> None:
     """When a drain has just evicted many pods, it should give the busy controllers extra time to create replacements
     before it evicts a workload's last ready pod.

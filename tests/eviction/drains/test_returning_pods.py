@@ -13,7 +13,7 @@ from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
 from .test_commands import failing_drain
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("webhook", "stays"),
     [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
@@ -76,6 +76,7 @@ async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: A
     assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("toleration", "stays"),
     [

@@ -32,6 +32,7 @@ async def test_single_node_error_has_no_summary_line(server: Simulation, api: An
     assert str(await failing_drain(api, "n9")) == "n9: the node does not exist"
 
 
+@pytest.mark.long
 async def test_drain_is_repeated_at_most_three_times_if_new_pods_keep_arriving(server: Simulation, api: Any) -> None:
     """When new pods keep landing on nodes that `drain` has already emptied, it should go back to evict them only three
     times in total, instead of looping forever.
@@ -48,6 +49,7 @@ async def test_drain_is_repeated_at_most_three_times_if_new_pods_keep_arriving(s
     assert [node for _, node, _ in server.evicted] == ["n1", "n0", "n1", "n0"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(("seconds", "requeue"), [(100, Requeue.after(30)), (2, Requeue.DONE)])
 async def test_failed_strict_drain_is_requeued_until_its_deadline(
     server: Simulation, api: Any, seconds: int, requeue: Requeue
@@ -102,6 +104,7 @@ async def test_node_replaced_after_its_drain_is_left_alone(server: Simulation, a
     assert server.on("n1") == ["new-1"]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("uncordoned_later", [False, True])
 @pytest.mark.parametrize("kind", [TimeoutError, ApiError])
 async def test_on_cordon_error_stops_the_drain(
@@ -161,6 +164,7 @@ async def test_strict_drain_succeeds_if_a_drained_node_is_deleted(server: Simula
     assert (await drain(api, nodes, strict=True)).done
 
 
+@pytest.mark.long
 async def test_empty_node_is_reported_as_drained_if_another_times_out(server: Simulation, api: Any) -> None:
     """When `drain` is given an empty node and a node with a stuck pod, it should time out but still report the empty
     node as drained.

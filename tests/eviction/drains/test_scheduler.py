@@ -36,7 +36,7 @@ async def test_delayed_last_replica_does_not_hold_up_other_pods_of_its_pdb(serve
     assert evicted_at(server, canary) == 2
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_drain_tries_the_next_pod_of_a_pdb_after_five_seconds_of_errors(server: Simulation, api: Any) -> None:
     """When a PDB allows only one of two pods on different nodes to be evicted, and evicting the first keeps returning
     500, `drain` should evict the second after five seconds.
@@ -64,6 +64,7 @@ async def test_outage_does_not_change_the_order_of_nodes(server: Simulation, api
     assert [name for _, _, name in server.evicted] == [first]
 
 
+@pytest.mark.quick_cases(1)
 async def test_eviction_that_gets_a_500_is_retried_despite_a_blocking_pdb(server: Simulation, api: Any) -> None:
     """When a pod's PDB can never allow a disruption and the pod's first eviction gets a 500, `drain` should still retry
     after 1 s. The failed request may never have reached a webhook that would migrate the pod.
@@ -75,6 +76,7 @@ async def test_eviction_that_gets_a_500_is_retried_despite_a_blocking_pdb(server
     assert server.asked[0][0] == 1
 
 
+@pytest.mark.quick_cases(1)
 async def test_500_does_not_speed_up_the_retries_of_a_pdb_blocked_eviction(server: Simulation, api: Any) -> None:
     """When `drain` is trying a PDB-blocked eviction every 30 s and an attempt gets a 500, the next attempt should still
     come 30 s later.
@@ -87,6 +89,7 @@ async def test_500_does_not_speed_up_the_retries_of_a_pdb_blocked_eviction(serve
     assert times_of(server, EVICTION) == [30, 60]
 
 
+@pytest.mark.quick_cases(1)
 async def test_pods_are_evicted_even_if_the_pdb_watch_event_is_lost(server: Simulation, api: Any) -> None:
     """When a PDB stops blocking but the watch event is lost, `drain` should find out at its next scheduled eviction
     attempt, and then evict all the remaining pods at once.
@@ -119,6 +122,7 @@ async def test_irrelevant_pdb_status_change_requests_no_reconcile(server: Simula
         assert STUCK_PDB_ADVICE in (await drainer.step("n0")).message
 
 
+@pytest.mark.quick_cases(1)
 async def test_new_pdb_enqueues_only_nodes_with_a_matching_pod(server: Simulation, api: Any) -> None:
     """When a PDB is created while two nodes are draining, the `Drainer` should ask the operator to reconcile only the
     node that has a pod matching that PDB.
@@ -136,7 +140,7 @@ async def test_new_pdb_enqueues_only_nodes_with_a_matching_pod(server: Simulatio
     assert woken == ["n1"]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("spec", "fix"),
     [
@@ -155,7 +159,7 @@ async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, s
     assert str(await failing_drain(api, "n0", timeout=1)).endswith(f"even with all its pods ready: {fix})")
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_pod_that_always_fails_does_not_starve_the_retry_of_another(server: Simulation, api: Any) -> None:
     """When two pods share a PDB and evicting the first always returns 500, `drain` should still evict the second within
     seconds, even if that takes a retry.
@@ -169,7 +173,7 @@ async def test_pod_that_always_fails_does_not_starve_the_retry_of_another(server
     assert evicted_at(server, second) == 7
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(("opens_at", "woken_at"), [(10, 12), (40, 40)], ids=["after a wake", "after its requeue"])
 async def test_node_that_is_no_longer_reconciled_does_not_hold_up_another(
     server: Simulation, api: Any, opens_at: int, woken_at: int
@@ -188,6 +192,7 @@ async def test_node_that_is_no_longer_reconciled_does_not_hold_up_another(
     assert evicted_at(server, second) == woken_at
 
 
+@pytest.mark.quick_cases(1)
 async def test_drain_abandoned_during_an_eviction_leaks_no_rate_limiter_entry(server: Simulation, api: Any) -> None:
     """When `Drainer.forget` abandons a node's drain while an eviction is in flight, no entry should be left in the
     drainer's rate limiter (`EvictionThrottle`).
@@ -202,7 +207,7 @@ async def test_drain_abandoned_during_an_eviction_leaks_no_rate_limiter_entry(se
         assert not throttle.snapshot()
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_failed_node_does_not_delay_another_node_under_the_same_pdb(server: Simulation, api: Any) -> None:
     """When a PDB blocks pods on two nodes and the first node's drain fails, `drain` should evict the second node's pod
     as soon as the PDB allows one disruption.
@@ -216,6 +221,7 @@ async def test_failed_node_does_not_delay_another_node_under_the_same_pdb(server
     assert evicted_at(server, later) == 5
 
 
+@pytest.mark.quick_cases(1)
 async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any) -> None:
     """When a pod appears mid-drain under a permanently blocking PDB, `drain` should still promptly request its eviction
     once. Some operators, such as KubeVirt, take even a rejected eviction as the signal to move a pod.
@@ -227,7 +233,7 @@ async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any
     assert times_of(server, EVICTION) == [0, 6]  # a new pod of a workload that was sent an eviction waits a second
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_second_node_proceeds_once_it_is_known_to_share_no_pdb_with_the_first(
     server: Simulation, api: Any
 ) -> None:
@@ -243,7 +249,7 @@ async def test_second_node_proceeds_once_it_is_known_to_share_no_pdb_with_the_fi
     assert evicted_at(server, later) == 3
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_next_pod_is_evicted_if_the_pdb_still_allows_it_after_two_seconds(server: Simulation, api: Any) -> None:
     """When a PDB still shows `disruptionsAllowed: 1` two seconds after an accepted eviction, `drain` should trust that
     status and evict another of the PDB's pods.
@@ -294,6 +300,7 @@ async def test_stuck_pdb_advice_mentions_a_lost_pod(server, api, before_drain, d
         assert (await drainer.step(node)).message.endswith(f"{STUCK_PDB_ADVICE}{addition})")
 
 
+@pytest.mark.quick_cases(1)
 async def test_lost_pod_is_remembered_for_the_next_node(server, api):
     """When the pod that was evicted from one node is not recreated, the next node's drain should mention that."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1, healthy=3))

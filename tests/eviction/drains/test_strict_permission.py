@@ -16,6 +16,7 @@ from .test_commands import FORBIDDEN, INTERNAL_ERROR, failing_drain
 CHECK = match("list", ATTACHMENTS, when=lambda request: bool(request.query.get("fieldSelector")))
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("limit", [None, 500])
 @pytest.mark.parametrize("was_cordoned", [False, True])
 async def test_forbidden_list_fails_the_node_before_the_cordon(
@@ -36,7 +37,7 @@ async def test_forbidden_list_fails_the_node_before_the_cordon(
     )
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("has_drained_before", [False, True], ids=["never granted", "revoked"])
 async def test_drainer_continues_once_it_is_permitted(server: Simulation, api: Any, has_drained_before: bool) -> None:
     """When a strict Drainer lacks the permission, it should fail the node uncordoned, and drain it once it is granted."""
@@ -59,7 +60,7 @@ async def test_drainer_continues_once_it_is_permitted(server: Simulation, api: A
         assert (await drainer.step("n0")).done
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.long
 @pytest.mark.parametrize("dry_run", [False, True])
 @pytest.mark.parametrize(
     ("fault", "times", "seconds"),
@@ -92,6 +93,7 @@ async def test_nodes_share_one_check(server: Simulation, api: Any, parallel: int
     assert (times_of(server, CHECK), evicted_at(server, pod)) == ([0], 2)
 
 
+@pytest.mark.long
 async def test_drainer_checks_once_for_a_drain(server: Simulation, api: Any) -> None:
     """When a strict Drainer reads a node many times during its drain, it should check the permission only once."""
     server.pod(*server.nodes(1), stops_after=100)
@@ -101,6 +103,7 @@ async def test_drainer_checks_once_for_a_drain(server: Simulation, api: Any) -> 
     assert times_of(server, CHECK) == [0]
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("options", [{}, {"strict": True, "wait_for_volumes": False}])
 async def test_other_drains_need_no_permission(server: Simulation, api: Any, options: Any) -> None:
     """When a drain is not strict or ignores volumes, it should send no check, and succeed without the permission."""

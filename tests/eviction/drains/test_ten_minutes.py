@@ -61,7 +61,6 @@ def blocked_pods(count: int, answers: dict[str, Response]) -> list[PodRef]:
     return pods
 
 
-@pytest.mark.long
 async def test_blocked_node_is_tried_once_per_interval() -> None:
     """When the retry interval is 30 s and a PDB blocks a node's drain, `evict_node` should send evictions only every 30
     s, even if the node is reconciled every 2 s.
@@ -75,7 +74,7 @@ async def test_blocked_node_is_tried_once_per_interval() -> None:
     assert len({result.message for _, _, result in operator.history}) == 1
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("latency", [0.0, 0.7], ids=["at once", "answers take 0.7 s"])
 async def test_blocked_node_does_not_delay_evictions_on_other_nodes(latency: float) -> None:
     """When an operator drains several nodes with `evict_node` and a PDB blocks one of them, evictions on the other

@@ -14,6 +14,7 @@ from informer.testing import FakeApiServer, faults, match
 from .simulation import TOLERATES, Simulation
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("deleted", [True, False], ids=["the claim is deleted", "a proxy has lost its route"])
 async def test_only_the_api_servers_404_means_a_deleted_claim(server: Simulation, api: Any, deleted: bool) -> None:
     """When `drain` reads a PVC to work out which volumes must detach and gets a 404, it should treat the PVC as deleted
@@ -79,6 +80,7 @@ async def test_strict_drain_warns_if_a_queued_node_is_deleted(
     assert caplog.text.count("n1: the Node was deleted during its drain") == 1
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("detaches_after", [100, None], ids=["a volume", "no volume"])
 async def test_drain_warns_if_volume_attachments_are_not_served(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, detaches_after: float | None

@@ -78,7 +78,7 @@ async def test_pods_are_not_polled_while_a_pdb_blocks_their_eviction(server: Sim
         assert (await drainer.step("n0")).requeue == Requeue.after(30)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_timed_out_pdb_list_is_retried_with_a_longer_timeout(server: Simulation, api: Any) -> None:
     """When `drain` starts an informer for PDBs and the initial LIST times out on a slow API server, it should retry
     with a longer timeout so that the informer can sync.
@@ -123,7 +123,7 @@ async def test_many_nodes_share_one_pod_watch(
     assert len({request.query["fieldSelector"] for request in server._open_watches(PODS)}) == watches
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, api: Any) -> None:
     """When RBAC forbids watching nodes and another client uncordons a node mid-drain, `drain` should notice by polling
     and cordon the node again within a second.

@@ -40,6 +40,7 @@ async def test_web_page_is_a_transient_refusal(server, api, status, body):
     )
 
 
+@pytest.mark.quick_cases(4)
 @pytest.mark.parametrize(
     "body",
     [
@@ -76,6 +77,7 @@ async def test_web_pages_are_throttled_and_explained(server, api):
     assert len(server.evicted) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("disable_eviction", [False, True])
 async def test_drain_reports_the_web_page(server, api, disable_eviction):
     """When a drain's evictions or deletions get a web page, it should name the cause and report no pod as evicted."""

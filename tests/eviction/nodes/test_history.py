@@ -20,7 +20,7 @@ def lasting(caplog) -> list[str]:
     return [message for message in caplog.messages if "retrying will not help" in message]
 
 
-@pytest.mark.quick_cases(9)
+@pytest.mark.quick_cases(6)
 @pytest.mark.parametrize("interval", [30, 0])
 @pytest.mark.parametrize(
     ("responses", "warnings"),

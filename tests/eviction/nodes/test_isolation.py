@@ -90,7 +90,7 @@ class Cluster:
             await asyncio.sleep(results.requeue.delay or 0)
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", range(25))
 async def test_every_evictable_pod_is_evicted(seed) -> None:
     """When nodes are blocked or slow and some requests get a 429, it should evict every evictable pod in bounded time,
@@ -111,7 +111,7 @@ async def test_every_evictable_pod_is_evicted(seed) -> None:
     assert cluster.requests.total() <= intervals * blocked
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("app", ["web", "denied", "failing"])
 @pytest.mark.parametrize("seed", range(3))
 async def test_blocked_pods_do_not_slow_down_their_node_on_a_busy_server(seed, app) -> None:
@@ -125,7 +125,7 @@ async def test_blocked_pods_do_not_slow_down_their_node_on_a_busy_server(seed, a
     assert cluster.requests.total() <= 200
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seats", [1, 2, 4])
 @pytest.mark.parametrize(("before", "after"), [(4, 0), (3, 3), (4, 2), (9, 0), (7, 4)])
 async def test_each_pod_gets_one_of_few_seats(seats, before, after) -> None:
@@ -138,6 +138,7 @@ async def test_each_pod_gets_one_of_few_seats(seats, before, after) -> None:
     assert cluster.evictable() == 0
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(("advice", "left"), [({}, 64), ({"concurrency": 1, "shuffle": True}, 0)])
 async def test_advice_for_a_server_with_few_seats(seed, advice, left) -> None:

@@ -22,6 +22,7 @@ async def last_delay(throttle, clock, attempts, **options):
     return result.requeue.delay
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize("factor", [1, 2])
 @pytest.mark.parametrize("before", [PDB, OVERLOAD, status(500), status(401), ConnectionResetError()])
 async def test_403_after_a_temporary_rejection_waits_one_interval(clock, caplog, before, factor):

@@ -138,6 +138,7 @@ def test_a_message_is_one_short_printable_line() -> None:
     refusal.message.encode()
 
 
+@pytest.mark.quick_cases(19)
 @pytest.mark.parametrize(
     ("header", "seconds"),
     [

@@ -62,6 +62,7 @@ async def test_dry_run_keeps_the_pod(server: FakeApiServer, api: Any) -> None:
     assert server.requests[-1].query == {"dryRun": "All"}
 
 
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("fault", "kind"),
     [

@@ -152,6 +152,7 @@ async def test_pod_is_evicted_within_two_seconds_after_its_pdb_unblocks(
     assert posts(server) == 2
 
 
+@pytest.mark.long
 async def test_ten_nodes_sharing_a_pdb_are_drained_with_few_requests(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:

@@ -192,7 +192,7 @@ async def test_time_of_release(server, program, node, expected):
     assert_released(await seconds_until_release(server, program), expected)
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "program",
     [Programs.evict_node_without_deadline, Programs.evict_node_with_deadline, Programs.step, Programs.nested],

@@ -60,7 +60,7 @@ class Box(Generic[T]):  # noqa: UP046 - users still write this form
 # ---------------------------------------------------------------------- descriptions
 
 
-@pytest.mark.quick_cases(11)
+@pytest.mark.quick_cases(13)
 @each_library
 @pytest.mark.parametrize(
     ("hint", "words", "json_types"),

@@ -106,7 +106,7 @@ async def test_lister_accepts_a_selector(server, model):
         assert len(lister.list(label_selector=LabelSelector())) == 2
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("selector", [{}, WEB, HAS_TIER], ids=str)
 async def test_selector_is_written_without_empty_fields(server, library, selector):
@@ -118,7 +118,7 @@ async def test_selector_is_written_without_empty_fields(server, library, selecto
     assert stored["status"]["selector"] == selector
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("new", [{}, {"matchLabels": {"tier": "db"}}, HAS_TIER], ids=str)
 async def test_edit_replaces_a_selector(server, library, new):
@@ -128,7 +128,7 @@ async def test_edit_replaces_a_selector(server, library, new):
     }
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize("new", [{}, {"matchLabels": {"tier": "db"}}, HAS_TIER], ids=str)
 async def test_status_replaces_a_selector(server, library, new):

@@ -186,7 +186,7 @@ TIMES = {
 }
 
 
-@pytest.mark.quick_cases(9)
+@pytest.mark.quick_cases(14)
 @pytest.mark.parametrize("kind", ["attrs", "dataclass", "Struct", "pydantic"])
 @pytest.mark.parametrize("position", TIMES)
 def test_time_needs_a_zone_wherever_it_stands(position, kind):
@@ -220,7 +220,7 @@ def exact_key_class(kind):
     return pydantic.create_model("Spec", __validators__=validators, deletion_protection=(bool, False), **settings)
 
 
-@pytest.mark.quick_cases(7)
+@pytest.mark.quick_cases(8)
 @pytest.mark.parametrize("kind", ["Struct", "TypedDict", "named key", "pydantic", "allow", "forbid", "validator"])
 @pytest.mark.parametrize("key", ["deletionProtection", "deletion-protection"])
 def test_default_is_never_served_for_a_value_under_another_style_of_its_key(kind, key):
@@ -286,7 +286,7 @@ def test_object_with_a_tag_is_read_only_by_its_class(first, second, tag):
         assert type(outcome(reader, {"className": "theirs", "size": "big"})) in {other, dict}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @each_pair
 def test_class_with_a_required_key_of_its_own_is_not_ruled_out(first, second):
     """When only one class declares a `Literal`, and the other requires a key of its own, the other should still be tried."""

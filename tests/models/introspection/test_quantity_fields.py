@@ -67,6 +67,7 @@ def test_other_types_have_the_problem_of_any_string(client, value):
     assert problems(client.V1ResourceRequirements, resources) == problems(ordinary, resources)
 
 
+@pytest.mark.long
 def test_number_in_another_string_is_invalid(client):
     """When a label or an environment variable is a number, it should be reported, and numeric quantities should not."""
     template = {"metadata": {"labels": {"version": 1}}, "spec": pod_spec(1)}
@@ -108,7 +109,7 @@ def test_pydantic_model_rejects_a_numeric_quantity():
     assert named(model, {"resources": {"limits": {"cpu": 1}}}) == [("resources.limits.cpu", "1")]
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(2)
 @pytest.mark.parametrize("call", ["edit", "apply"])
 @pytest.mark.parametrize("seed", range(5))
 async def test_write_of_another_field_keeps_the_stored_numbers(server, client, call, seed):

@@ -188,7 +188,7 @@ def test_pydantic_gets_only_the_start_of_a_huge_invalid_list(hint, valid):
     assert sum(call.args[0].error_count() for call in spy.mock_calls) < 11_000
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @pytest.mark.parametrize("tolerance", ["omit", "union", "list in a union", "item validator", "list validator", "null"])
 def test_huge_list_that_the_class_accepts_stays_whole(tolerance):
     """When a class accepts the items of a huge list although they are not durations, it should read the whole list."""
@@ -205,6 +205,7 @@ def test_huge_list_that_the_class_accepts_stays_whole(tolerance):
     assert (found, len(value.it), str(value.it[-1])) == ([], length, "1s")
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("tolerance", ["null", "omit", "lazy"])
 def test_validator_never_sees_a_part_of_an_accepted_list(tolerance):
     """When a class accepts items that are not durations, another field's validator should run once, on the whole list."""
@@ -522,7 +523,7 @@ def test_recursive_union_reads_each_level_a_few_times():
 MANY_KEYS = {f"key{n}": 1 for n in range(2000)}
 
 
-@pytest.mark.quick_cases(5)
+@pytest.mark.quick_cases(2)
 @each_library
 @pytest.mark.parametrize("default", [0, REQUIRED], ids=["optional", "required"])
 @pytest.mark.parametrize(("found", "compared"), [(MANY_KEYS, 256), ({"a-" * 5000: 1}, 0)], ids=["many", "huge"])
@@ -610,6 +611,7 @@ def test_too_many_nested_objects_are_refused_unread(library):
     assert lines.value < 5000
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     "fields",
     [

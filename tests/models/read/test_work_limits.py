@@ -61,7 +61,7 @@ def test_colliding_hashes_are_refused(library, hint, value):
     assert_refused(problems(library, hint, value), COLLISIONS)
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @each_library
 @pytest.mark.parametrize(
     ("hint", "value", "length"),
@@ -82,7 +82,7 @@ def test_large_sets_and_maps_are_read(library, hint, value, length):
     assert len(instance.it) == length
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.long
 @each_library
 def test_length_of_sets_and_maps_of_numbers_is_limited(library):
     """When numbers are so many that they could be chosen to probe the same slots, it should refuse them unread."""

@@ -114,7 +114,7 @@ def test_violated_limit_is_stated(style, hint, name, limit, value, words):
     assert summary(with_limit(style, hint, name, limit), value) == expecting(words)
 
 
-@pytest.mark.quick_cases(12)
+@pytest.mark.quick_cases(13)
 @pytest.mark.parametrize("style", EVERY)
 @pytest.mark.parametrize("value", ["5", "-5", 1.5, True, [], {}], ids=json.dumps)
 def test_wrong_type_is_still_stated(style, value):

@@ -65,7 +65,7 @@ def test_each_reader_of_a_class_warns_of_a_typo(library, caplog):
     assert len(warnings(caplog)) == 2
 
 
-@pytest.mark.quick_cases(16)
+@pytest.mark.quick_cases(17)
 @each_kind
 @pytest.mark.parametrize(
     ("attribute", "key"),
@@ -89,7 +89,7 @@ def test_common_typos_are_detected(library, attribute, key, caplog):
     assert f"has {key!r} instead" in text
 
 
-@pytest.mark.quick_cases(17)
+@pytest.mark.quick_cases(18)
 @each_kind
 @pytest.mark.parametrize(
     ("attribute", "key"),
@@ -245,7 +245,7 @@ def test_hyphenated_json_field_matches_a_snake_case_attribute(library, caplog):
     assert warnings(caplog) == []
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @derived_keys
 @pytest.mark.parametrize("key", ["monitorDelay", "monitor_delay", "MONITOR_DELAY"])
 async def test_key_without_hyphens_takes_precedence(server, library, key):
@@ -259,7 +259,7 @@ async def test_key_without_hyphens_takes_precedence(server, library, key):
     assert stored == {"monitor-delay": 1, key: 3}
 
 
-@pytest.mark.long
+@pytest.mark.quick_cases(1)
 @derived_keys
 @pytest.mark.parametrize("call", ["patch_status", "apply"])
 async def test_patch_and_apply_keep_hyphenated_field_names(server, library, call):

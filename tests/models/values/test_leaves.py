@@ -102,7 +102,7 @@ def test_map_with_duration_keys_accepts_null_and_reports_original_keys(library):
     assert named(model, {"keys": {"10m": "1"}}) == [('keys["10m"]', '"1"')]
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @each_library
 @each_leaf
 @pytest.mark.parametrize("call", ["patch_status", "apply"])

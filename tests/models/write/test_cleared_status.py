@@ -103,7 +103,7 @@ async def test_cleared_field_is_refused_or_removed(server, kind):
     assert await status_after(server, kind.cls, FAILED | {"other": 1}, act) == {"phase": "Ready", "other": 1}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @each_kind
 async def test_dict_keeps_a_cleared_field(server, kind):
     """When a reconcile follows the advice to patch a dict, the field should stay."""
@@ -115,7 +115,7 @@ async def test_dict_keeps_a_cleared_field(server, kind):
     assert await status_after(server, kind.cls, FAILED, act) == FAILED | {"phase": "Ready"}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_kind
 async def test_field_that_is_written_and_then_cleared(server, kind):
     """When a reconcile writes a field that it did not receive and then clears it, it should count as cleared."""
@@ -129,7 +129,7 @@ async def test_field_that_is_written_and_then_cleared(server, kind):
     assert await status_after(server, kind.cls, {"phase": "New"}, act) == {"phase": "Ready"}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @each_kind
 async def test_field_that_only_a_dict_has_written(server, kind):
     """When a dict has written a field that the received status never had, that status should leave the field alone."""
@@ -142,7 +142,7 @@ async def test_field_that_only_a_dict_has_written(server, kind):
     assert await status_after(server, kind.cls, {"phase": "New"}, act) == FAILED
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_kind
 async def test_status_from_get(server, kind):
     """When a reconcile clears a field in an instance that `get` has returned, it should count as cleared."""
@@ -153,7 +153,7 @@ async def test_status_from_get(server, kind):
     assert await status_after(server, kind.cls, FAILED, act) == {"phase": "Ready"}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_kind
 async def test_field_that_is_cleared_after_a_write_by_another_client(server, kind):
     """When a reconcile has reported a write of unknown fields, its status should still count as received."""
@@ -165,7 +165,7 @@ async def test_field_that_is_cleared_after_a_write_by_another_client(server, kin
     assert await status_after(server, kind.cls, FAILED, act) == {"phase": "Ready"}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_kind
 async def test_status_of_a_typed_dict(server, kind):
     """When the model is a TypedDict, its `status` should count as received."""
@@ -185,7 +185,7 @@ async def test_stored_key_in_another_style(server):
     assert await status_after(server, KINDS["UNSET in attrs"].cls, stored, act) == {"phase": "Failed"}
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_kind
 async def test_field_that_is_cleared_in_a_nested_part(server, kind):
     """When a reconcile clears a field inside a map of its status, it should raise, and `replace=True` should remove it."""
@@ -201,7 +201,7 @@ async def test_field_that_is_cleared_in_a_nested_part(server, kind):
     assert stored == {"nodes": {"a": FAILED, "b": {"phase": "Failed"}}}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @each_kind
 @pytest.mark.parametrize("source", ["new", "assigned", "copy"])
 async def test_other_instances_leave_the_field_alone(server, caplog, kind, source):

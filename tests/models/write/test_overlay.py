@@ -19,7 +19,7 @@ def item_class(library):
     return make(library, "Item", name=(str, ""), port=(int, 80), note=(str | None, None))
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_new_parts_have_defaults(server, library):
     """When a part and a list item are added, they should be stored with their defaults and without nulls."""
@@ -32,7 +32,7 @@ async def test_new_parts_have_defaults(server, library):
     }
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_moved_instances_keep_undeclared_fields(server, library):
     """When instances swap places between a map and a list, their undeclared fields should move with them."""
@@ -46,6 +46,7 @@ async def test_moved_instances_keep_undeclared_fields(server, library):
     assert await edited(server, spec, {"named": {"k": a}, "parts": [b]}, swap) == {"named": {"k": b}, "parts": [a]}
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_items_that_look_equal(server, library):
     """When the first of two items that differ only in undeclared fields is removed, the second should remain."""
@@ -56,6 +57,7 @@ async def test_items_that_look_equal(server, library):
     assert stored == {"parts": [{"x": 2}]}
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "pydantic"])
 async def test_other_class_of_a_union(server, library):
     """When a union is switched to another class, no field of the old part should remain."""
@@ -155,6 +157,7 @@ async def test_client_class(server):
     assert stored == {"x": 1}
 
 
+@pytest.mark.quick_cases(1)
 @each_library
 async def test_frozendict_gets_another_entry(server, library):
     """When an entry is added to a `frozendict` of instances, the others should keep their undeclared fields."""

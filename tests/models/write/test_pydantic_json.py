@@ -239,7 +239,7 @@ async def test_default_that_a_validator_fills_in_is_written(server):
     assert site["status"] == {"version": "v2"}
 
 
-@pytest.mark.quick_cases(6)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("hint", "value", "stored"),
     [

@@ -61,7 +61,7 @@ def edit(request, server, rule):
     return run
 
 
-@pytest.mark.quick_cases(1)
+@pytest.mark.quick_cases(3)
 @pytest.mark.parametrize(
     ("serializer", "expected"), [(by_host, "a bB cC zZ"), (lambda rules: rules[::-1], "a zZ cC bB")]
 )
@@ -70,7 +70,7 @@ async def test_item_is_appended_to_a_reordered_list(edit, rule, serializer, expe
     assert await edit(serializer, lambda rules: rules.append(rule(host="a"))) == expected
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("serializer", "expected"),
     [

@@ -49,7 +49,7 @@ async def test_item_that_is_changed_in_place(edit):
     assert spec["rules"] == [FIRST | {"port": 3}, SECOND]
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 async def test_items_that_are_changed_and_reordered(edit):
     """When items take each other's values and places beside a new item, each should keep its own undeclared fields."""
 
@@ -61,7 +61,7 @@ async def test_items_that_are_changed_and_reordered(edit):
     assert (await edit(change))["rules"] == [{"port": 2}, SECOND | {"port": 1}, FIRST | {"port": 2}]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 async def test_item_that_is_changed_while_another_is_removed(edit):
     """When an item gets the value of a removed one, it should not get that item's undeclared fields."""
 
@@ -71,7 +71,7 @@ async def test_item_that_is_changed_while_another_is_removed(edit):
     assert (await edit(change))["rules"] == [SECOND | {"port": 1}]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 async def test_changed_copy(edit):
     """When an item is replaced by a changed copy, the edit should raise."""
 
@@ -93,7 +93,7 @@ async def test_items_in_another_list(edit):
     assert await edit(change) == {"rules": [SECOND], "old": [FIRST | {"port": 3}]}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(1)
 async def test_copies_in_another_list(edit):
     """When copies of items are put into another list, they should have only their declared fields there."""
     spec = await edit(lambda rules, old: old.extend(map(dict, rules)))
@@ -138,7 +138,7 @@ class Host(TypedDict, total=False):
     rules: list[Rule]
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("others", [[SECOND], [], None], ids=["filled", "empty", "absent"])
 @pytest.mark.parametrize("is_new", [False, True])
 async def test_item_that_is_moved_to_a_list_with_the_same_schema(server, others, is_new):

@@ -57,7 +57,7 @@ async def test_item_that_would_inherit_by_a_guess(server, call, fields, replace,
     assert writes(server) == []
 
 
-@pytest.mark.quick_cases(4)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize(
     ("fields", "replace", "expected"),
     [
@@ -74,7 +74,7 @@ async def test_edit_that_needs_no_guess(server, fields, replace, expected):
     assert await replacing_the_second(server, "edit", fields, replace) == {"mounts": [FIRST, TLS | expected]}
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @each_library
 @each_call
 async def test_renamed_copy(server, library, call):
@@ -88,7 +88,7 @@ async def test_renamed_copy(server, library, call):
         await written(server, call, spec, {"parts": [{"name": "a", "args": [1]}, {"name": "b"}]}, change)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @each_library
 @each_call
 async def test_named_copy_and_removal(server, library, call):
@@ -124,7 +124,7 @@ async def test_renamed_typed_dict(server):
         await edited(server, spec, {"parts": [{"name": "a", "x": 1}]}, setting(parts=[Item(name="b")]))
 
 
-@pytest.mark.quick_cases(3)
+@pytest.mark.quick_cases(2)
 @each_call
 @pytest.mark.parametrize("key", ["host", "name"])
 async def test_fields_in_a_nested_list(server, call, key):

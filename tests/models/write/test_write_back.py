@@ -157,7 +157,7 @@ class AliasMeta:
     annotations: dict[str, str] = pydantic.Field(default_factory=dict)
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
 async def test_empty_metadata_defaults_remove_nothing(server, meta):
     """When a reconciler patches `metadata` with an instance of a user-defined class and leaves `finalizers` at its

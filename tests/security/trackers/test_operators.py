@@ -188,7 +188,7 @@ FUNCTIONS = {
 }
 
 
-@pytest.mark.quick_cases(2)
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize("function", FUNCTIONS)
 async def test_failing_function_of_an_informer_shows_no_value(server, tracker, function, initial_list):

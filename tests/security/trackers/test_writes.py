@@ -101,6 +101,7 @@ async def test_other_errors_of_a_context_show_no_value(server, tracker, mistake)
     assert tracker.leaks() == []
 
 
+@pytest.mark.quick_cases(1)
 @pytest.mark.parametrize("resource", [SECRETS, WEBSITES], ids=str)
 async def test_caller_gets_the_same_exception_and_its_location(server, tracker, resource):
     """When a write raises, it should pass on that very exception with its location, and hide the variables only for a
@@ -133,6 +134,7 @@ async def test_caller_gets_the_same_exception_and_its_location(server, tracker, 
     assert ("obj" in (last.locals or {})) == (not resource.sensitive)
 
 
+@pytest.mark.quick_cases(1)
 async def test_write_continues_after_its_reconcile_is_cancelled(server, tracker):
     """When a reconcile times out while a write waits for an earlier one, it should still send that write."""
     server.faults.add(ANY_WRITE, Delay(5))
