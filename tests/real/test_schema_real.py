@@ -6,6 +6,7 @@ import json
 import re
 from typing import Any
 
+import aiohttp
 import pytest
 import yaml
 from kubernetes_asyncio.client import ApiException
@@ -166,7 +167,17 @@ async def test_stored_multiples_are_valid(cluster: Cluster, factor: float) -> No
     resource = await cluster.widgets(schema=schema)
     check = checks.schema(crd_with(schema))
     namespace = await cluster.namespace()
+
+    async def is_rejected(number: float) -> bool:
+        try:
+            return bool(await verdict(cluster, resource, namespace, {"n": number}))
+        except aiohttp.ServerDisconnectedError:
+            # Kubernetes 1.20 truncates the factor for an integer, and panics when it divides by zero.
+            if factor < 1 and isinstance(number, int):
+                return True
+            raise
+
     for number in range(-5, 11):
-        rejections = [await verdict(cluster, resource, namespace, {"n": sent}) for sent in (number, float(number))]
+        rejections = [await is_rejected(sent) for sent in (number, float(number))]
         if number >= 0 or not all(rejections):  # The server's tolerance rejects some negative multiples.
             assert bool(judged(check, resource, {"n": number})) == all(rejections), number
