@@ -1,8 +1,11 @@
 """A patch that restores list items which have vanished during a server-side apply."""
 
+import asyncio
+import itertools
+
 import pytest
 
-from informer import ApiError
+from informer import ApiError, KubeObject
 from informer.resources import DEPLOYMENTS
 from tests.controller.operating import WEBSITES, once, owning, website
 from tests.controller.writes.stepping import before_writes, stepping
@@ -128,3 +131,30 @@ async def test_atomic_list_that_an_apply_has_emptied_is_restored(server):
 
     await once(server, act)
     assert server.get(WEBSITES, "a", namespace="shop")["spec"]["items"] == ["old"]
+
+
+@pytest.mark.parametrize("cache", [{"decode": lambda obj: KubeObject.parse(obj.raw)}, {"metadata_only": True}])
+async def test_rollback_converges_if_the_cache_lacks_fields_of_a_busy_object(server, cache):
+    """When the status changes between each read and the apply, and the cache may lack fields, the retry of a rollback
+    should succeed.
+    """
+    server.add_resource(DEPLOYMENTS)
+    server.create(WEBSITES, website())
+    server.create(DEPLOYMENTS, deployment(WEB) | {"metadata": {"name": "web", "namespace": "shop"}})
+    rounds = itertools.count()
+
+    async def act(context):
+        number = next(rounds)
+        await context.get(DEPLOYMENTS, "web")
+        server.patch(DEPLOYMENTS, "web", {"status": {"replicas": number}}, namespace="shop")
+        await asyncio.sleep(1)
+        await context.apply(DEPLOYMENTS, deployment(SIDECAR | {"image": f"sidecar:{number}"}), shared=True, adopt=True)
+        await context.patch_object(DEPLOYMENTS, "web", deployment(WEB))
+
+    async with stepping(server, lambda manager, _: manager.factory.informer(DEPLOYMENTS, **cache)) as step:
+        for _ in range(3):
+            try:
+                await step(act)
+            except ApiError:
+                await step(act)
+    assert server.get(DEPLOYMENTS, "web", namespace="shop")["spec"]["template"]["spec"]["containers"] == [WEB]

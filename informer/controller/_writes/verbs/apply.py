@@ -90,6 +90,10 @@ class Apply(Verb):
         """An apply replaces the previous apply of the same field manager, whatever its body was."""
         return self.resource, self.key, self._spec.manager
 
+    @property
+    def _has_list_conflict(self) -> bool:
+        return (self.resource, self.key) in self.reconcile.history.list_conflicts
+
     def _last_record(self) -> WriteRecord | None:
         return self.reconcile.history.last(self.write_id)
 
@@ -102,6 +106,8 @@ class Apply(Verb):
         """Return the state to check ownership against, or None if the object is assumed not to exist."""
         self._has_met_field_conflict = False
         cached = self.reconcile.observed.newest(self.resource, self.key)
+        if cached and self._has_list_conflict and not self.reconcile.observed.is_whole(self.resource, cached):
+            cached = await self._read()  # a precondition proves our change only against a whole state
         if cached and not self._uid:
             self._uid = cached.uid
         wanted = await self.wanted_owners(self.body)
@@ -122,7 +128,7 @@ class Apply(Verb):
             is_remembered=last is not None and attempt.base is last.uncached,
             finalizing=self.reconcile.finalizing,
             may_be_rolled_back=self._may_be_rolled_back(),
-            has_list_conflict=(self.resource, self.key) in self.reconcile.history.list_conflicts,
+            has_list_conflict=self._has_list_conflict,
         )
         self._force = choose_force(self._spec, situation)
         attempt.has_precondition = needs_precondition(self._spec, situation, self._force)
