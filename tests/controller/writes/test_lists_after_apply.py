@@ -158,3 +158,29 @@ async def test_rollback_converges_if_the_cache_lacks_fields_of_a_busy_object(ser
             except ApiError:
                 await step(act)
     assert server.get(DEPLOYMENTS, "web", namespace="shop")["spec"]["template"]["spec"]["containers"] == [WEB]
+
+
+async def test_retry_after_a_conflict_does_not_apply_to_a_recreated_object(server):
+    """When the object is recreated during the retry, before the cache shows that, a shared apply should write nothing."""
+    server.add_resource(DEPLOYMENTS)
+    server.create(WEBSITES, website())
+    body = deployment(WEB) | {"metadata": {"name": "web", "namespace": "shop"}}
+    server.create(DEPLOYMENTS, body)
+
+    async def conflict(context):
+        await context.get(DEPLOYMENTS, "web")
+        server.patch(DEPLOYMENTS, "web", deployment(WEB, SIDECAR), namespace="shop")
+        await context.patch_object(DEPLOYMENTS, "web", deployment(WEB | {"image": "web:2"}))
+
+    async def retry(context):
+        with server.drop_events():
+            server.delete(DEPLOYMENTS, "web", namespace="shop")
+            server.create(DEPLOYMENTS, body)
+        await context.apply(DEPLOYMENTS, deployment(SIDECAR), shared=True, adopt=True)
+
+    async with stepping(server, lambda manager, _: manager.factory.informer(DEPLOYMENTS, metadata_only=True)) as step:
+        with pytest.raises(ApiError, match="409.*would undo"):
+            await step(conflict)
+        with pytest.raises(ApiError, match="409"):
+            await step(retry)
+    assert server.get(DEPLOYMENTS, "web", namespace="shop")["spec"]["template"]["spec"]["containers"] == [WEB]

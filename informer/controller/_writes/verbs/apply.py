@@ -106,10 +106,11 @@ class Apply(Verb):
         """Return the state to check ownership against, or None if the object is assumed not to exist."""
         self._has_met_field_conflict = False
         cached = self.reconcile.observed.newest(self.resource, self.key)
-        if cached and self._has_list_conflict and not self.reconcile.observed.is_whole(self.resource, cached):
-            cached = await self._read()  # a precondition proves our change only against a whole state
         if cached and not self._uid:
             self._uid = cached.uid
+        if cached and self._has_list_conflict and not self.reconcile.observed.is_whole(self.resource, cached):
+            # A precondition proves our change only against a whole state. A dry run would pass through webhooks.
+            cached = await self.reconcile.read(self.resource, self.key)
         wanted = await self.wanted_owners(self.body)
         return await apply_base.choose_base(
             self.reconcile, self._spec, cached, self._last_record(), wanted, self._require_appliable
