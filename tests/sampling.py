@@ -4,7 +4,8 @@
 
 - a fifth of each test's cases, such as its seeds, clients and servers, and at least one;
 - a tenth of each program's scenes, unless INFORMER_TEST_SCENE selects them;
-- every case of the tests in `GATES`, and of those marked `quick_cases`, unless it needs a real server;
+- every case of the tests in `GATES`;
+- every case of a test that is marked `quick_cases` and needs no real server;
 - but no case that is marked `exhaustive`, even there.
 """
 

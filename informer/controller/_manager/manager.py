@@ -351,7 +351,7 @@ class Manager:
         except EXITS:
             raise
         except BaseException as error:
-            # If nobody has cancelled this task, a CancelledError is a member of a group that the program has raised.
+            # If nobody has cancelled this task, a CancelledError comes from an exception group that the program raised.
             if isinstance(error, asyncio.CancelledError) and self._host and self._host.cancelling():
                 raise
             if not entered.done():
