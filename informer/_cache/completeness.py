@@ -57,7 +57,7 @@ class Recovery:
 
 def withheld(states: Sequence[State[Any]], namespace: str | None, label_selector: str) -> Sequence[QuarantinedObject]:
     """Return the entries of the quarantined objects that a listing selects."""
-    buckets = [state.quarantined_in.get(f"{namespace}", {}) if namespace else state.quarantined for state in states]
+    buckets = [state.quarantined_in.get(namespace, {}) if namespace else state.quarantined for state in states]
     entries = [quarantined.withheld.entry for bucket in buckets for quarantined in [*bucket.values()]]
     if label_selector:
         matches = compile_label_selector(label_selector)

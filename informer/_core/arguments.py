@@ -50,6 +50,14 @@ def require_string(name: str, value: object) -> None:
     require_instance(name, value, str, "a string")
 
 
+def plain_string(text: str) -> str:
+    """Return a string as an exact `str`, because a member of a `class X(str, Enum)` formats as its name.
+
+    A value of another type is returned unchanged, for the caller to reject.
+    """
+    return str.__str__(text) if isinstance(text, str) else text
+
+
 def require_iterable(name: str, value: object) -> None:
     """Raise `TypeError` unless the argument can be iterated."""
     require_instance(name, value, Iterable, "a list")

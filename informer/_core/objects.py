@@ -14,6 +14,7 @@ from msgspec.structs import force_setattr
 from informer._codec import metadata, raw_json
 from informer._codec.json_equality import canonical_json
 from informer._codec.metadata import ObjectMeta, OwnerReference
+from informer._core.arguments import plain_string
 
 __all__ = ["KubeObject", "ObjectMeta", "OwnerReference", "content_digest", "describe_value", "make_key", "same_content"]
 
@@ -203,6 +204,8 @@ def describe_value(value: object) -> str:
 
 def make_key(namespace: str, name: str) -> str:
     """Return an object's cache key: `namespace/name`, or `name` for a cluster-scoped object."""
+    if type(namespace) is not str or type(name) is not str:  # saves two calls on this hot path
+        namespace, name = plain_string(namespace), plain_string(name)
     return f"{namespace}/{name}" if namespace else name
 
 

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 from attrs import field, frozen
 
-from informer._core.arguments import describe_argument, require_string
+from informer._core.arguments import describe_argument, plain_string, require_string
 
 # The built-in kinds by API group, including those of alpha and removed versions. A star marks a cluster-scoped kind.
 _BUILT_IN = {
@@ -125,6 +125,8 @@ class Resource:
     sensitive: bool = field(kw_only=True, default=False)
 
     def __attrs_post_init__(self) -> None:
+        for part in ("group", "version", "plural", "kind"):
+            object.__setattr__(self, part, plain_string(getattr(self, part)))
         for part, text in (("group", self.group or "core"), ("version", self.version), ("plural", self.plural)):
             require_string(part, text)
             if text in {"", ".", ".."} or text != quote(text.lower(), safe=""):

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from informer._core.arguments import describe_argument
+from informer._core.arguments import describe_argument, plain_string
 
 type LabelMatcher = Callable[[Mapping[str, str]], bool]
 type FieldMatcher = Callable[[Mapping[str, Any]], bool]
@@ -78,13 +78,13 @@ def optional_selector(name: str, value: object) -> str:
 
 
 def require_selector(name: str, value: object) -> str:
-    """Return `value` if it is a string. `name` is the argument's name for the error.
+    """Return `value` as a plain string. `name` is the argument's name for the error.
 
     Raises:
         TypeError: It is not a string. For a dict of labels, the message shows the equivalent selector.
     """
     if isinstance(value, str):
-        return value
+        return plain_string(value)
     hint = "for example, 'app=web,tier!=cache'"
     if isinstance(value, Mapping) and value and all(isinstance(part, str) for pair in value.items() for part in pair):
         hint = f"write {','.join(f'{key}={text}' for key, text in value.items())!r}"

@@ -13,7 +13,7 @@ from informer._client.adapters.api_client import find_api_client
 from informer._client.http.transport import CallsApi, Transport
 from informer._client.lister_watcher import ApiListerWatcher, explain_not_found
 from informer._client.optional import OptionalListerWatcher
-from informer._core.arguments import as_optional_seconds, require_takes
+from informer._core.arguments import as_optional_seconds, plain_string, require_takes
 from informer._core.concurrency.aio import BackgroundTasks
 from informer._core.invalid.quarantined import QuarantinedObject
 from informer._core.objects import KubeObject
@@ -81,10 +81,10 @@ class _Decoding:
 def _one_or_several(namespace: str | Collection[str] | None) -> str | tuple[str, ...]:
     if namespace is None or isinstance(namespace, str) or not isinstance(namespace, Collection):
         require_namespace(namespace)
-        return namespace or ""
+        return plain_string(namespace or "")
     for name in namespace:
         require_namespace(name)
-    names = tuple(sorted({*namespace}))
+    names = tuple(sorted({*map(plain_string, namespace)}))
     if not names or not all(names):
         raise ValueError(
             "namespace must list at least one name, and no name may be empty; for all namespaces, pass namespace=None"

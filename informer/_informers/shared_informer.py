@@ -21,6 +21,7 @@ from informer._core.arguments import (
     as_optional_seconds,
     as_seconds,
     is_asynchronous,
+    plain_string,
     require_source,
     require_string,
     require_takes,
@@ -431,6 +432,7 @@ class SharedInformer[T]:
                 f"add_namespace() requires the name of one namespace, not {namespace!r}; for a Namespace object,"
                 " pass obj.name"
             )
+        namespace = plain_string(namespace)
         while (removal := self._runtime.removals.get(namespace)) is not None:
             await asyncio.wait([removal])
         if (scope := self._runtime.scopes.get(namespace)) is not None:

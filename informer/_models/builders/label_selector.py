@@ -13,6 +13,7 @@ from attrs import define
 from msgspec.structs import force_setattr
 
 from informer._codec.raw_json import decode_json
+from informer._core.arguments import plain_string
 from informer._core.invalid.problems import Path
 from informer._core.redaction.constant_reasons import constant
 from informer._core.selectors import LabelMatcher, compile_label_selector, is_label_key, is_label_value
@@ -89,8 +90,10 @@ class LabelSelector(
         return compile_label_selector(str(self))
 
     def __str__(self) -> str:
-        terms = [f"{key}={value}" for key, value in sorted(self.match_labels.items())]
-        terms += [_SYNTAX[one.operator].format(one.key, ",".join(one.values)) for one in self.match_expressions]
+        terms = ["=".join(label) for label in sorted(self.match_labels.items())]
+        terms += [
+            _SYNTAX[one.operator].format(plain_string(one.key), ",".join(one.values)) for one in self.match_expressions
+        ]
         return ",".join(terms)
 
     @classmethod

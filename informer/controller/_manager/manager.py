@@ -26,7 +26,7 @@ from informer._client.adapters.lazy_client import LazyTransport
 from informer._client.connection import open_lazy_client
 from informer._client.http.transport import CallsApi, Transport
 from informer._core import logs
-from informer._core.arguments import as_seconds, require_string, require_takes, wrong_type
+from informer._core.arguments import as_seconds, plain_string, require_string, require_takes, wrong_type
 from informer._core.concurrency.aio import EXITS, plain, type_and_place
 from informer._core.concurrency.tasks import QuietTask, create_task
 from informer._core.errors import InformerError
@@ -153,6 +153,7 @@ class Manager:
     ) -> None:
         if not name:
             raise ValueError("the name of a Manager must not be empty; pass the name of your operator")
+        name = plain_string(name)
         require_field_manager(name)
         if not isinstance(cast("object", leader_election), bool | LeaderElector):
             raise wrong_type("leader_election", leader_election, "True, False or a LeaderElector")

@@ -2,11 +2,11 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, cast
 
 from attrs import frozen
 
-from informer._core.arguments import require_string, wrong_type
+from informer._core.arguments import plain_string, require_string, wrong_type
 
 CONDITIONS = ("status", "conditions")
 """The path of the conditions. They are set through `Condition` arguments, and some belong to other controllers."""
@@ -45,7 +45,10 @@ class Condition:
 
 
 def _status_text(condition: Condition) -> str:
-    return "Unknown" if condition.status is None else str(condition.status)
+    status = cast("object", condition.status)
+    if isinstance(status, str):
+        return plain_string(status)
+    return "Unknown" if status is None else str(status)
 
 
 def merge_conditions(
