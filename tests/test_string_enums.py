@@ -10,7 +10,7 @@ from informer import IncompleteError, InformerFactory, LabelSelector, Resource, 
 from informer.controller import Condition, Manager
 from informer.resources import CONFIG_MAPS, EVENTS
 from informer.testing import FakeApiServer
-from tests.controller.operating import WEBSITES, config_map, once, website
+from tests.controller.operating import WEBSITES, config_map, once, operating, website
 from tests.eviction.drains.observing import drainer_of
 from tests.eviction.drains.simulation import Simulation
 
@@ -86,6 +86,20 @@ async def test_context_writes_by_value(shop):
     assert shop.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"a": "new"}
     (condition,) = shop.get(WEBSITES, "a", namespace="shop")["status"]["conditions"]
     assert (condition["type"], condition["status"], condition["reason"]) == ("Ready", "True", "Served")
+
+
+async def test_added_key_is_spelled_by_value(shop):
+    """When a member is added to a controller as a key, `context.key` should format as the member's value."""
+    keys = []
+
+    async def reconcile(_, context):
+        keys.append(f"{context.key}")
+
+    async with operating(shop, reconcile) as (_, controller):
+        await asyncio.sleep(5)
+        controller.add(member("shop/a"))
+        await asyncio.sleep(5)
+    assert keys == ["shop/a", "shop/a"]
 
 
 async def apply_as(server, name, data, **options):
