@@ -96,11 +96,13 @@ async def test_blocked_nodes_are_throttled_without_slowing_the_reconciles(
     assert states == {"free": "Drained", "blocked": "DrainBlocked", "hurried": "TimedOut", "unreadable": None}
     # A busy machine only makes things later: the bounds on that side are wide, and those on the other exact.
     assert len(passes) >= 30, figures
-    # Once only the blocked node is left, the only early passes are one that retries its eviction, and the next one.
+    # Once only the blocked node is left, each retry of its eviction causes two early passes: the one that the node's
+    # timer wakes, and the next. The woken pass follows the retry if a regular pass had just begun and has sent it.
     settled = bisect.bisect(passes, max(timed_out, drained))
     early = {n for n in range(settled + 1, len(passes)) if (passes[n] - passes[n - 1]).total_seconds() < 1.99}
     retries = {bisect.bisect(passes, at) - 1 for at in asked("blocked")}
-    assert early - retries - {n + 1 for n in retries} == set(), passes
+    woken = {n if n in early else n + 1 for n in retries}
+    assert early - woken - {n + 1 for n in woken} == set(), passes
     assert len(gaps) in {2, 3}, figures
     assert min(gaps) >= 29.5, figures
     assert 10 <= (timed_out - since).total_seconds() < 25, figures
